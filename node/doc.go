@@ -31,8 +31,8 @@
 //	                                               |
 //	                                            raftify elects the leader
 //
-// Package consensus is the core on which the guarantees depend. This package wires the components together, and starts
-// and stops them. docs/ARCHITECTURE.md describes the design.
+// Package consensus is the core on which the guarantees depend. Package processor wires the components together,
+// and starts and stops them. docs/ARCHITECTURE.md describes the design.
 //
 // # Durable data
 //

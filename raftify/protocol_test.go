@@ -56,7 +56,7 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 				}
 			}
 		case strings.HasPrefix(name, "Test"):
-			if test, _, _ := strings.Cut(name, "/"); !tests[test] { // node/internal/e2e/doctest checks the names of schedules
+			if test, _, _ := strings.Cut(name, "/"); !tests[test] { // node/test/e2e/doctest checks the names of schedules
 				wrong = append(wrong, "no test "+name)
 			}
 		case file != "" && !inFile[name]:
@@ -71,7 +71,7 @@ func checkNames(part string, tests map[string]bool) (wrong []string) {
 func TestProtocolNamesExist(t *testing.T) {
 	var text []byte
 	for _, directory := range []string{
-		"raftify", "node/chain", "node/internal/modules/bridge", "node/internal/recovery",
+		"raftify", "node/chain", "node/modules/bridge", "node/internal/recovery",
 		"node/internal/consensus/keyring", "node/internal/submit",
 	} {
 		document, err := os.ReadFile(filepath.Join(repository, directory, "PROTOCOL.md"))

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cometbft/cometbft/crypto"
 
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 

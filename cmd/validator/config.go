@@ -18,8 +18,8 @@ import (
 	_ "github.com/cometbft/cometbft/crypto/encoding" // registers the types of keys for cmtjson
 	cmtjson "github.com/cometbft/cometbft/libs/json"
 
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/duration"

@@ -15,7 +15,7 @@ import (
 	"github.com/cometbft/cometbft/proto/tendermint/privval"
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )

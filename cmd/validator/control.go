@@ -17,7 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )

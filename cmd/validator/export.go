@@ -11,8 +11,8 @@ import (
 	"github.com/cometbft/cometbft/libs/tempfile"
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/internal/cli/output"
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
+	"github.com/baton-ha/baton/node/cli/terminal/output"
 )
 
 // exporter implements the export command and holds its flags.

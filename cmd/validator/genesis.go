@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 )
 
 // readGenesis returns the chain ID, initial height and genesis time from a CometBFT or Cosmos SDK genesis file.

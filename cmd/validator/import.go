@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 	"github.com/baton-ha/baton/config/shellquote"
-	"github.com/baton-ha/baton/node/internal/cli/output"
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/node/cli/terminal/output"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 

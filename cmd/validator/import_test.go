@@ -18,7 +18,7 @@ import (
 
 	"github.com/cometbft/cometbft/crypto/ed25519"
 
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 )
 
 // fakeChain simulates a node's RPC endpoint. Unless the chain is halted, every /consensus_state request advances it by

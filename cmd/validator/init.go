@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/cli/terminal/output"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 

@@ -15,9 +15,9 @@ import (
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/internal/cli/logqueue"
-	"github.com/baton-ha/baton/node/internal/cli/output"
-	"github.com/baton-ha/baton/node/internal/cli/terminal"
+	"github.com/baton-ha/baton/node/cli/terminal"
+	"github.com/baton-ha/baton/node/cli/terminal/logqueue"
+	"github.com/baton-ha/baton/node/cli/terminal/output"
 )
 
 // version is set by the linker.

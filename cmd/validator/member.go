@@ -16,7 +16,7 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/config/shellquote"
-	"github.com/baton-ha/baton/node/internal/cli/output"
+	"github.com/baton-ha/baton/node/cli/terminal/output"
 )
 
 // minMachines is the smallest cluster that "member remove" may leave behind. With a single machine there would be only

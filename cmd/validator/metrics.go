@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 )
 
 // signOutcome maps the error of a sign request (nil on success) to the labels of baton_validator_requests_total.

@@ -14,8 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/internal/cli/durable"
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
+	"github.com/baton-ha/baton/config/durable"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 

@@ -12,7 +12,7 @@ import (
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 	"github.com/cometbft/cometbft/types"
 
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 

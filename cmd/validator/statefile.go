@@ -15,7 +15,7 @@ import (
 	"github.com/cometbft/cometbft/libs/tempfile"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 )
 
 // stateFormat identifies the format of the file in which a signer records its last signature. All formats have the

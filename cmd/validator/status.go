@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 	"github.com/baton-ha/baton/config/shellquote"
-	"github.com/baton-ha/baton/node/internal/cli/terminal"
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/node/cli/terminal"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 	"github.com/baton-ha/baton/raftify/pkg/wait"

@@ -9,7 +9,7 @@ import (
 	"github.com/cometbft/cometbft/types"
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/validator/internal/signstate"
+	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 

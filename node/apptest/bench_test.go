@@ -12,8 +12,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 type fixtureRow struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // payOne is the JSON of a payment of 1 to the tally.

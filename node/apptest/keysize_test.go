@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/chain/codec"
 )
 
 // The longest strings that fit the documented limits of 150 and 164 bytes.

@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // add adds node i, which is not listed in any config file, to the cluster.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // closed returns a version of tally that rejects every payment whose amount is not 1.

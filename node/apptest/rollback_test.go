@@ -9,7 +9,7 @@ import (
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // This file tests the "Rolling back" procedure in node/docs/UPGRADES.md. In version 1, a visit adds 1 to a saver's

@@ -1,6 +1,6 @@
 package apptest
 
-import "github.com/baton-ha/baton/node/internal/statemachine"
+import "github.com/baton-ha/baton/node/chain/statemachine"
 
 // A round is one more execution of a call into the application, whose result is compared with the first execution.
 const (

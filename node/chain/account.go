@@ -13,7 +13,7 @@ import (
 	"filippo.io/edwards25519"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/blockstore/ethsig"
+	"github.com/baton-ha/baton/node/chain/ethsig"
 )
 
 // PublicKey is an Ed25519 public key. It also serves as the ID of an account.

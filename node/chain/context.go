@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
+	"github.com/baton-ha/baton/node/chain/internal/appdef"
 )
 
 // Reader provides read-only access to an App's state. It is not safe for concurrent use.

@@ -6,8 +6,8 @@ import (
 	"strconv"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/codec"
-	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
+	"github.com/baton-ha/baton/node/chain/codec"
+	"github.com/baton-ha/baton/node/chain/internal/jsonscan"
 )
 
 // maxFields is the maximum number of fields in a JSON object.

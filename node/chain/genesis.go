@@ -11,9 +11,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/internal/codec"
-	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
-	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
+	"github.com/baton-ha/baton/node/chain/codec"
+	"github.com/baton-ha/baton/node/chain/internal/appdef"
+	"github.com/baton-ha/baton/node/chain/internal/jsonscan"
 )
 
 // maxAssets is the maximum number of distinct assets in a genesis file. The limit per account is [appdef.MaxHoldings].

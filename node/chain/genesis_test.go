@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
+	"github.com/baton-ha/baton/node/chain/internal/appdef"
 )
 
 func TestGenesisFile(t *testing.T) {

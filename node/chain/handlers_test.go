@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/codec"
-	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
+	"github.com/baton-ha/baton/node/chain/codec"
+	"github.com/baton-ha/baton/node/chain/internal/jsonscan"
 )
 
 type side string

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/chain/codec"
 )
 
 // keyLayout is an order-preserving encoding of map keys: the encoded bytes sort in the same order as the keys. It

@@ -14,7 +14,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/chain/codec"
 )
 
 // This file converts between encoded map keys and their JSON form, which FORMAT.md specifies. The JSON form lists a

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/codec"
-	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
+	"github.com/baton-ha/baton/node/chain/codec"
+	"github.com/baton-ha/baton/node/chain/internal/appdef"
 )
 
 // StepPause is the minimum block time between two steps of a [MovedMap] migration.

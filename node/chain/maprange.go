@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/chain/codec"
 )
 
 // MaxPage is the maximum number of entries in a [Page].

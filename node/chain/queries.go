@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/baton-ha/baton/node/internal/codec"
-	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
+	"github.com/baton-ha/baton/node/chain/codec"
+	"github.com/baton-ha/baton/node/chain/internal/jsonscan"
 )
 
 // QueryHandler serves the queries for one path. Create one with [OnQuery].

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
-	"github.com/baton-ha/baton/node/internal/statemachine/jsonscan"
+	"github.com/baton-ha/baton/node/chain/internal/appdef"
+	"github.com/baton-ha/baton/node/chain/internal/jsonscan"
 )
 
 // ReadFields decodes all fields of a JSON object into the struct type M, with the same strict rules as the methods of

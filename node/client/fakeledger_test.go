@@ -13,9 +13,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/apierror"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // ledgerTx is a transaction as the fake ledger sees it.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // KeyRecord identifies the transaction that has used an idempotency key.

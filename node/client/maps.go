@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // MapEntry is the JSON value of one key in an application's map, or its absence.

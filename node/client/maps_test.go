@@ -14,9 +14,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/schema"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/internal/server/schema"
 )
 
 // mapVectorsFile contains responses of honest and lying nodes. The TypeScript client and `proof verify` share it, and

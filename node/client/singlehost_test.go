@@ -15,7 +15,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/sim/simulated"
+	"github.com/baton-ha/baton/node/test/sim/simulated"
 )
 
 // singleHostClient returns a client for a host name that has one address for each handler.

@@ -108,6 +108,6 @@
 // remembers a later state of that directory (R3). An operator must intervene if the node with the smallest id loses its
 // disk during the bootstrap, after other nodes have adopted the first configuration.
 //
-// Mutation tests disable individual rules in a copy of this package; see scripts/mutants. [Core.Clone] lets tests
+// Mutation tests disable individual rules in a copy of this package; see node/test/mutants. [Core.Clone] lets tests
 // explore all possible orders of events.
 package core

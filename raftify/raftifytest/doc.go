@@ -19,7 +19,7 @@
 //	Rand         the only source of randomness, so that a seed determines all faults and their rates
 //	Checker      observes what nodes write, send and report, and identifies any invariant that is violated
 //
-// Package node/internal/sim/protocol runs the blockchain as an Application. Package schedule runs scripted scenarios on
+// Package node/test/sim/protocol runs the blockchain as an Application. Package schedule runs scripted scenarios on
 // a Cluster.
 //
 // # Invariants

@@ -2,5 +2,5 @@
 
 package raftifytest_test
 
-// defaultSeeds and the 2000 seeds of node/internal/sim/protocol add up to ten thousand.
+// defaultSeeds and the 2000 seeds of node/test/sim/protocol add up to ten thousand.
 const defaultSeeds = 8000

@@ -153,7 +153,7 @@ func TestRegisterIsReadFromTheLatestLeader_Mutation(t *testing.T) {
 
 // Every rule that can be disabled needs a test that detects its absence.
 func TestEveryFaultHasANegativeTest(t *testing.T) {
-	src, err := os.ReadFile("../../scripts/mutants/tables/raftify/core.txt")
+	src, err := os.ReadFile("../../node/test/mutants/tables/raftify/core.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

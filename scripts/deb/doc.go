@@ -14,5 +14,5 @@
 // the node, because the operator must decide when each node of a cluster restarts.
 //
 // The tests in this package check the release artifacts, and the module as a Go proxy would serve it. The tests in
-// scripts/lab install, upgrade and purge the packages.
+// node/test/lab install, upgrade and purge the packages.
 package deb

@@ -8,7 +8,7 @@
 // baton-backup.timer starts baton-backup.service, which backs up that node.
 //
 // The tests in this package check the units with systemd-analyze, and do not need a running systemd. The tests in
-// scripts/lab actually run the units.
+// node/test/lab actually run the units.
 package systemd
 
 import (

@@ -13,8 +13,8 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// These tests step through individual race conditions. scripts/page-test/payments.mjs runs the whole program under
-// faults, and TestPayerReopensOrders in node/internal/e2e runs it through a recovery and a restore.
+// These tests step through individual race conditions. node/test/browser/payments.mjs runs the whole program under
+// faults, and TestPayerReopensOrders in node/test/e2e runs it through a recovery and a restore.
 
 // fixture is a cluster on which the payer has a balance of 100, and a database with one open order.
 type fixture struct {

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// etcd builds the etcd server in the version that scripts/bench uses. Its go.mod contains replace directives, which
+// etcd builds the etcd server in the version that node/test/bench uses. Its go.mod contains replace directives, which
 // rule out "go install", so it is built from an empty module.
 var etcd program = sync.OnceValues(func() (string, error) {
 	if path := os.Getenv("ETCD"); path != "" {

@@ -63,7 +63,7 @@ var (
 	signer       program = sync.OnceValues(func() (string, error) { return buildSigner("baton-validator") })
 	faultySigner program = sync.OnceValues(func() (string, error) {
 		dir := filepath.Join(programs, "mutants")
-		if _, err := try("../../..", nil, "go", "run", "./scripts/mutants", dir); err != nil {
+		if _, err := try("../../..", nil, "go", "run", "./node/test/mutants", dir); err != nil {
 			return "", err
 		}
 		return buildSigner("faulty", "-overlay", filepath.Join(dir, "overlay.json"))

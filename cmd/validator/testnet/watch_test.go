@@ -184,7 +184,7 @@ func (n *testnet) signWithOneNode(t *testing.T) {
 }
 
 // TestReturnFromOneNode follows the emergency procedure in OPERATING.md for signing with one node. Two machines are
-// frozen, and resume while that node is signing. The procedure's first step has stopped their signers (scripts/lab
+// frozen, and resume while that node is signing. The procedure's first step has stopped their signers (node/test/lab
 // tests that step on frozen signers). Their nodes have stalled without a signer, so they later request the same votes
 // that the single node has made in the meantime.
 func TestReturnFromOneNode(t *testing.T) {

@@ -16,10 +16,10 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 func pub(k ed25519.PrivateKey) (p chain.PublicKey) {

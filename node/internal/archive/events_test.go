@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/blockstore/storetest"
 )
 
 // forgingSource replaces the events of the blocks that it returns.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/blockstore/storetest"
 )
 
 var historySigners = block.Signers{First: block.KeyOf(storetest.Processor)}

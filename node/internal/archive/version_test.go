@@ -9,9 +9,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // shop returns one version of an application that works like the ledger.

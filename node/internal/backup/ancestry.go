@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // This file relates the clusters of a chain to each other (PROTOCOL F10). It uses only the names of their directories,

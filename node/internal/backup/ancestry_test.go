@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/adminapi"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // forgedName returns the name of a directory for the chain and its backup key, with any term and lineage.

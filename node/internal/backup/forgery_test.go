@@ -13,8 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/archive"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // editState rewrites the header and the manifest of a saved state.

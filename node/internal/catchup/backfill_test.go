@@ -14,9 +14,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/health"
-	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 var errPruned = errors.New("no member has it")

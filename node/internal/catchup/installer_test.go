@@ -12,11 +12,11 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/raftify/core"
 )
 

@@ -14,12 +14,12 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/health"
-	"github.com/baton-ha/baton/node/internal/statemachine"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // signedChain is a fake Chain whose state names the processor key.

@@ -7,8 +7,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
-	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 func TestCheckExecuted(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/internal/health"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // A backup of the blocks above a snapshot does not release the unsaved blocks from before the install, unless

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/wait"

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/consensus"
+	"github.com/baton-ha/baton/node/internal/util/apierror"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 

@@ -31,8 +31,7 @@ func TestCoreImports(t *testing.T) {
 			continue
 		}
 		inside := func(dir string) bool { return strings.HasPrefix(pkg+"/", dir) }
-		if !slices.ContainsFunc([]string{"raftify/", "blockstore/", "node/internal/consensus/"}, inside) ||
-			inside("blockstore/ethsig/") {
+		if !slices.ContainsFunc([]string{"raftify/", "blockstore/", "node/internal/consensus/"}, inside) {
 			t.Errorf("the core imports %s", pkg)
 		}
 	}
@@ -41,7 +40,7 @@ func TestCoreImports(t *testing.T) {
 // Outside of tests and their tools, only signer.go calls [block.Sign].
 func TestOneSigner(t *testing.T) {
 	const root = "../../.."
-	tools := []string{"bin", "dist", "scripts", "node/internal/sim", "node/internal/storetest"}
+	tools := []string{"bin", "dist", "node/test", "blockstore/storetest"}
 	var callers []string
 	err := fs.WalkDir(os.DirFS(root), ".", func(path string, d fs.DirEntry, err error) error {
 		switch {

@@ -12,15 +12,14 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
 	"github.com/baton-ha/baton/node/internal/health"
-	"github.com/baton-ha/baton/node/internal/pubsub"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/internal/util/pubsub"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -66,7 +65,7 @@ type Config struct {
 	// View is the latest replication status published by the owner loop.
 	View *pubsub.Value[replication.View]
 	// Trusted pins a block that the chain must contain.
-	Trusted fastsync.TrustedBlock
+	Trusted Pin
 	// Stopping is closed when the node stops.
 	Stopping <-chan struct{}
 
@@ -117,7 +116,7 @@ type Cluster interface {
 	Disabled(version string) []string
 }
 
-// Owner is the node that runs the engine. *base.Base implements it.
+// Owner is the node that runs the engine. *fullnode.Base implements it.
 type Owner interface {
 	// Fail stops the node with an error.
 	Fail(err error)
@@ -211,3 +210,14 @@ var (
 
 // heightBelow returns h-n, or 0 if n is greater than h.
 func heightBelow(h, n block.Height) block.Height { return max(h, n) - n }
+
+// Pin returns an error if a block contradicts the one that an operator trusts. A nil Pin accepts every block.
+type Pin func(block.Height, block.Hash) error
+
+// Check calls p, unless it is nil.
+func (p Pin) Check(h block.Height, hash block.Hash) error {
+	if p == nil {
+		return nil
+	}
+	return p(h, hash)
+}

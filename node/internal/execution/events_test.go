@@ -6,9 +6,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
-	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 // ledgerWith returns the ledger with a different handler for transfers.

@@ -14,17 +14,17 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
 	"github.com/baton-ha/baton/node/internal/health"
-	"github.com/baton-ha/baton/node/internal/pubsub"
-	"github.com/baton-ha/baton/node/internal/statemachine"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/node/internal/util/pubsub"
 	"github.com/baton-ha/baton/raftify/core"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
-	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 // Snapshot is a committed block whose state has been transferred to this node. Installing it takes these steps:

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // pruneFixture is a chain with one block per hour and a checkpoint every ten blocks.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // ErrStateCorrupt is returned when the stored state is no longer readable (PROTOCOL R25). The next Restore or

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // ErrStateGone is returned by [FinalChain.StateAt] when the requested state is neither held nor in memory.

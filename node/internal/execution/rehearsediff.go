@@ -10,9 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/baton-ha/baton/node/internal/adminapi"
-	"github.com/baton-ha/baton/node/internal/statemachine"
-	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
+	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 const (
@@ -35,7 +34,7 @@ func compareStates(
 	trial *statemachine.MigrationTrial,
 ) error {
 	counted := map[[2]string]bool{}
-	if err := r.Compare(ctx, actual, func(d appdef.Difference) bool {
+	if err := r.Compare(ctx, actual, func(d statemachine.Difference) bool {
 		counted[[2]string{d.Group, d.Key}] = true
 		out.DifferenceCount++
 		out.Prefixes[d.Group]++
@@ -49,7 +48,7 @@ func compareStates(
 	}); err != nil {
 		return fmt.Errorf("compare the states: %w", err)
 	}
-	return trial.ForEachConversion(ctx, func(before, after appdef.MapEntry) {
+	return trial.ForEachConversion(ctx, func(before, after statemachine.MapEntry) {
 		if n := len(out.Conversions); n == 0 || out.Conversions[n-1].To != after.Map {
 			out.Conversions = append(out.Conversions, adminapi.Conversion{From: before.Map, To: after.Map})
 		}
@@ -63,7 +62,7 @@ func compareStates(
 
 // addConversion counts a converted entry in c, and reports whether an existing field has changed. It keeps the entry as
 // an example if no earlier example shows the same kind of change, so that a rare loss of data is visible too.
-func addConversion(c *adminapi.Conversion, before, after appdef.MapEntry) (changed bool) {
+func addConversion(c *adminapi.Conversion, before, after statemachine.MapEntry) (changed bool) {
 	diffs := diffJSON("", before.Value, after.Value)
 	fields := firstFields(slices.DeleteFunc(diffs, func(f adminapi.FieldDifference) bool {
 		return f.Current == ""

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // Rotate asks this leader to make g's key the processor key in its next block. The key must be in the key ring, and

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
-	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 // foundedIn is a cluster that a recovery founded in the given term, or the original cluster if the term is 0.

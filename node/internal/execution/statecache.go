@@ -4,7 +4,7 @@ import (
 	"sync"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // stateCache holds the state after each block that may still be built on: the uncommitted blocks on every branch, and

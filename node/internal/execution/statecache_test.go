@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // TestStatesAreEvicted verifies that states, on any fork, stay cached until they are maxCachedStates blocks below the

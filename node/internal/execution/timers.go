@@ -3,7 +3,7 @@ package execution
 import (
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // maxTimerWait is the longest that the leader sleeps while waiting for a scheduled message. It then rechecks the

@@ -10,9 +10,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/apierror"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // upgradePollInterval is how often, during an upgrade, the leader checks whether the old version's last block is final.

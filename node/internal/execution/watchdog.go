@@ -11,8 +11,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/health"
-	"github.com/baton-ha/baton/node/internal/statemachine"
 )
 
 const (

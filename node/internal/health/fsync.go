@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // dryRun is the name that all dry runs share in runApp, so a hang or crash in one dry run blocks them all.

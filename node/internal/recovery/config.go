@@ -10,8 +10,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
-	"github.com/baton-ha/baton/node/internal/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 

@@ -20,14 +20,14 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
-	"github.com/baton-ha/baton/node/internal/sim/simulated"
-	"github.com/baton-ha/baton/node/internal/statemachine"
-	"github.com/baton-ha/baton/node/internal/storetest"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/test/sim/simulated"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/baton-ha/baton/blockstore"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/blockstore/storetest"
 )
 
 // `recover keep` must wait until its decision is durable, so it notices a failed fsync.

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/adminapi"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
 

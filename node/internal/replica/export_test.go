@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/base"
+	"github.com/baton-ha/baton/node/internal/fullnode"
 )
 
 // Tests that need processors are in an external test package, because apptest imports this package. This file exports
@@ -13,7 +13,7 @@ import (
 // Processors sends the replica's requests to the processors.
 type Processors = processorClient
 
-func (r *Replica) Base() *base.Base       { return r.base }
+func (r *Replica) Base() *fullnode.Base   { return r.base }
 func (r *Replica) Processors() Processors { return processorClient{r} }
 func (r *Replica) Want(h block.Height)    { r.follower.raiseTargetHeight(h) }
 

@@ -13,11 +13,11 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/base"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/internal/fullnode"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -34,7 +34,7 @@ const (
 // follower fetches and executes blocks until this replica's chain reaches the highest height known to be final.
 type follower struct {
 	chain    *execution.Follower
-	base     *base.Base
+	base     *fullnode.Base
 	source   *fastsync.Client // downloads blocks and states
 	upstream *upstream
 	disputed *atomic.Bool // set while the processors say that this node's latest block is not on their chain

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // indexTimeout is the timeout for a single read index request.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/internal/sim/simulated"
+	"github.com/baton-ha/baton/node/test/sim/simulated"
 )
 
 // A replica stores its own retention clock, which does not follow a jump of the machine's clock.

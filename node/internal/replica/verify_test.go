@@ -6,8 +6,7 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/cli/datadir"
-	"github.com/baton-ha/baton/node/internal/cli/operator"
+	"github.com/baton-ha/baton/node/cli/clitest"
 )
 
 // A held checkpoint can outlive its block. Verification must then re-execute from a later checkpoint.
@@ -28,9 +27,5 @@ func TestVerifyWithCheckpointBelowBase(t *testing.T) {
 	})
 	r.stop()
 
-	binary := &operator.Binary{Apps: []chain.App{chain.Ledger()}}
-	dir := datadir.Dir{Binary: binary, Path: cfg.DataDir, Genesis: w.genesis}
-	if report, err := dir.Verify(t.Context(), "", true); err != nil || !report.OK() {
-		t.Errorf("got %+v, %v", report, err)
-	}
+	clitest.VerifyDataDir(t, cfg.DataDir, w.genesis, chain.Ledger())
 }

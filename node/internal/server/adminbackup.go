@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // Backups is the part of an [Operator] that backup and restore use. Package archive defines the data formats.

@@ -10,9 +10,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/apierror"
+	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/internal/util/apierror"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
 

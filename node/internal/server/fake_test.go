@@ -23,10 +23,10 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/adminapi"
-	"github.com/baton-ha/baton/node/internal/apierror"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/server"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
+	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 var (

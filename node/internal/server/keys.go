@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/adminapi"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // getKeys handles GET /v1/keys, using this node's latest final state.

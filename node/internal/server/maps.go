@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/apierror"
-	"github.com/baton-ha/baton/node/internal/statemachine/appdef"
+	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // defaultMapPage is the number of map entries returned if the query does not set ?limit.
@@ -27,10 +27,10 @@ var mapPageParams = []param{
 }
 
 // parsePageRequest parses the [mapPageParams].
-func parsePageRequest(query url.Values) (appdef.PageRequest, error) {
+func parsePageRequest(query url.Values) (statemachine.PageRequest, error) {
 	reverse, badReverse := parseBool(query, "reverse")
 	limit, badLimit := limitParam(query, defaultMapPage, chain.MaxPage)
-	return appdef.PageRequest{
+	return statemachine.PageRequest{
 		Index: query.Get("index"), Prefix: query.Get("prefix"), From: query.Get("from"), To: query.Get("to"),
 		Reverse: reverse, Cursor: query.Get("cursor"), Limit: limit,
 	}, cmp.Or(badReverse, badLimit)

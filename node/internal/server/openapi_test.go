@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestOpenAPIIsComplete catches a route whose declaration is incomplete, without requiring Node.js. scripts/page-test
+// TestOpenAPIIsComplete catches a route whose declaration is incomplete, without requiring Node.js. node/test/browser
 // goes further, and runs a validator on the document and on responses from real nodes.
 func TestOpenAPIIsComplete(t *testing.T) {
 	a := do(t, "GET", serve(t, newBackend(1), nil)+"/v1/openapi.json", "")

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 

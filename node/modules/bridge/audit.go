@@ -6,10 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
-	"github.com/baton-ha/baton/node/internal/cli/flagset"
-	"github.com/baton-ha/baton/node/internal/cli/output"
-	"github.com/baton-ha/baton/node/internal/modules/bridge"
+	"github.com/baton-ha/baton/node/cli/cmdutil"
+	"github.com/baton-ha/baton/node/cli/terminal/output"
+	"github.com/baton-ha/baton/node/modules/bridge/internal/roles"
 )
 
 func newBridgeAuditCmd(p *cmdutil.Program) *cobra.Command {
@@ -30,7 +29,7 @@ func newBridgeAuditCmd(p *cmdutil.Program) *cobra.Command {
 				return err
 			}
 			defer done()
-			a, err := bridge.NewAudit(ctx, c.chain, c.bridge.Name, c.external)
+			a, err := roles.NewAudit(ctx, c.chain, c.bridge.Name, c.external)
 			if err != nil {
 				return err
 			}
@@ -47,10 +46,10 @@ func newBridgeAuditCmd(p *cmdutil.Program) *cobra.Command {
 			if err := output.Result(cmd, asJSON, a, "%s", &text); err != nil || a.Backed {
 				return err
 			}
-			return bridge.ErrShortfall
+			return roles.ErrShortfall
 		},
 	}
 	to.add(cmd, p)
-	flagset.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSON(cmd, &asJSON)
 	return cmd
 }

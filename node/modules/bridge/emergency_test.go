@@ -15,8 +15,8 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/cli/clitest"
-	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
+	"github.com/baton-ha/baton/node/cli/clitest"
+	"github.com/baton-ha/baton/node/modules/bridge/internal/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 

@@ -11,17 +11,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/provision"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/cli/clitest"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/cli/clitest"
-	"github.com/baton-ha/baton/node/internal/launch"
-	"github.com/baton-ha/baton/node/internal/launch/bridgecluster"
-	"github.com/baton-ha/baton/node/internal/modules/bridge/devchain"
-	"github.com/baton-ha/baton/node/internal/provision"
+	"github.com/baton-ha/baton/node/localnet"
+	"github.com/baton-ha/baton/node/modules/bridge/internal/bridgecluster"
+	"github.com/baton-ha/baton/node/modules/bridge/internal/devchain"
 )
 
 func noError(t *testing.T, err error) {
@@ -57,7 +57,7 @@ func TestDeployWithProviders(t *testing.T) {
 // bridgedCluster is a cluster of one processor that prunes old blocks, one listener and three approvers. It has no
 // submitter.
 type bridgedCluster struct {
-	*launch.Cluster
+	*localnet.Cluster
 	t        *testing.T
 	rpc, key string
 	contract ethsig.Address
@@ -68,9 +68,9 @@ func startBridged(t *testing.T) *bridgedCluster {
 	rpc, err := devchain.Start(t.Context(), 50*time.Millisecond)
 	noError(t, err)
 	dir := t.TempDir()
-	b := &bridgedCluster{Cluster: launch.NewCluster(), t: t, rpc: rpc, key: fundedKey(t, 1)}
+	b := &bridgedCluster{Cluster: localnet.NewCluster(), t: t, rpc: rpc, key: fundedKey(t, 1)}
 	t.Cleanup(b.Close)
-	port, err := launch.FindPorts(t.Context(), 5)
+	port, err := localnet.FindPorts(t.Context(), 5)
 	noError(t, err)
 	noError(t, b.Init(config.Program{Name: "baton"}, os.Args[:1], provision.InitOptions{
 		Out: dir, Nodes: 1, BasePort: port, Listeners: provision.KofN{K: 1, N: 1},
@@ -84,7 +84,7 @@ func startBridged(t *testing.T) *bridgedCluster {
 	b.Nodes[0].Env = append(b.Nodes[0].Env, "BATON_UNSAFE_RETENTION_PERIOD=1ms")
 	noError(t, errors.Join(b.Nodes[0].Configure("state", "keep", 20),
 		b.Nodes[0].Configure("state", "checkpoint_blocks", 50)))
-	noError(t, launch.Start(slices.Concat(b.Nodes, b.Roles)...))
+	noError(t, localnet.Start(slices.Concat(b.Nodes, b.Roles)...))
 	return b
 }
 
@@ -98,7 +98,7 @@ func (b *bridgedCluster) until(what string, ok func() bool) {
 	ctx, cancel := context.WithTimeout(b.t.Context(), 3*time.Minute)
 	defer cancel()
 	for !ok() {
-		if err := launch.Sleep(ctx, 20*time.Millisecond); err != nil {
+		if err := localnet.Sleep(ctx, 20*time.Millisecond); err != nil {
 			b.t.Fatalf("wait until %s: %v", what, err)
 		}
 	}

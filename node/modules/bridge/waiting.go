@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/internal/cli/flagset"
-	"github.com/baton-ha/baton/node/internal/cli/output"
-	"github.com/baton-ha/baton/node/internal/modules/bridge/evm"
-	"github.com/baton-ha/baton/node/internal/modules/bridge/evm/contract"
+	"github.com/baton-ha/baton/node/cli/cmdutil"
+	"github.com/baton-ha/baton/node/cli/terminal/output"
+	"github.com/baton-ha/baton/node/modules/bridge/internal/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -63,7 +63,7 @@ func newBridgeWaitingCmd() *cobra.Command {
 	current.add(cmd)
 	addRPCFlag(cmd, &rpc)
 	addTimeoutFlag(cmd, &timeout)
-	flagset.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSON(cmd, &asJSON)
 	cmd.Flags().StringVar(&name, "name", "", "name of the bridge (default: the only one)")
 	cmd.Flags().StringVar(&sets, "sets", "", "change file to compare with the pending keys")
 	return cmd

@@ -1,5 +1,5 @@
 // Package demo is the module with the command demo, which `make run` runs. The demo itself is in
-// node/internal/modules/demo.
+// node/modules/demo/internal/scenario.
 //
 // Including the module also enables the hidden --versions flag, with which `demo --upgrade` runs the application under
 // other version names.
@@ -16,10 +16,9 @@ import (
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/internal/cli/command/cmdutil"
-	"github.com/baton-ha/baton/node/internal/cli/flagset"
-	"github.com/baton-ha/baton/node/internal/cli/output"
-	"github.com/baton-ha/baton/node/internal/modules/demo"
+	"github.com/baton-ha/baton/node/cli/cmdutil"
+	"github.com/baton-ha/baton/node/cli/terminal/output"
+	"github.com/baton-ha/baton/node/modules/demo/internal/scenario"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
 
@@ -37,7 +36,7 @@ func (module) Name() string { return "demo" }
 func (module) Commands(p *cmdutil.Program) []*cobra.Command { return []*cobra.Command{newDemoCmd(p)} }
 
 func newDemoCmd(p *cmdutil.Program) *cobra.Command {
-	opts := demo.DefaultOptions(p.Program, p.Apps[0])
+	opts := scenario.DefaultOptions(p.Program, p.Apps[0])
 	var (
 		app    string
 		asJSON bool
@@ -59,19 +58,19 @@ func newDemoCmd(p *cmdutil.Program) *cobra.Command {
 			if opts.Binary, err = os.Executable(); err != nil {
 				return fmt.Errorf("locate the executable: %w", err)
 			}
-			if opts.Section, err = flagset.ReadSection(app); err != nil {
+			if opts.Section, err = cmdutil.ReadSection(app); err != nil {
 				return err
 			}
 			if opts.Upgrades > 0 && !cmd.Flags().Changed("kills") {
 				opts.Kills = 0
 			}
-			screen := &demo.Screen{}
+			screen := &scenario.Screen{}
 			if !asJSON {
 				screen.Out = cmd.OutOrStdout()
 				screen.Terminal = cmd.OutOrStdout() == os.Stdout && isatty.IsTerminal(os.Stdout.Fd())
 				screen.Color = screen.Terminal && os.Getenv("NO_COLOR") == ""
 			}
-			report, err := demo.Run(cmd.Context(), opts, screen)
+			report, err := scenario.Run(cmd.Context(), opts, screen)
 			if report != nil && asJSON {
 				if printed := output.JSON(cmd, report); err == nil {
 					err = printed
@@ -91,11 +90,11 @@ func newDemoCmd(p *cmdutil.Program) *cobra.Command {
 	f.IntVar(&opts.BasePort, "base-port", 0, "first port (default: free ports)")
 	f.StringVar(&opts.Dir, "dir", "",
 		"directory for the files, which must be empty or new and is kept (default: a temporary one)")
-	flagset.AddApp(cmd, &app)
+	cmdutil.AddApp(cmd, &app)
 	f.BoolVar(&opts.Keep, "keep", false, "keep the temporary directory")
 	f.IntVar(&opts.Upgrades, "upgrade", 0,
 		"show a switch to a new version of the application; --upgrade=3 shows three, one after the other")
 	f.Lookup("upgrade").NoOptDefVal = "1"
-	flagset.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSON(cmd, &asJSON)
 	return cmd
 }

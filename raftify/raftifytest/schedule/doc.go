@@ -40,7 +40,7 @@
 // A failed assertion counts as a violation of the invariant after "else". Without "else", it means that the schedule
 // did not reach the situation that it was meant to set up, which never satisfies a mutation test. [Test] ignores the
 // "without" lines. [TestMutants] runs the schedule once for each such line, and disables the listed rules when it
-// reaches that line. The rule names are defined in scripts/mutants/tables.
+// reaches that line. The rule names are defined in node/test/mutants/tables.
 //
 // A condition is FACT, "not FACT", or a comparison (=, !=, <, >, <=, >=) of a fact with another fact, a number, an id
 // or "none". "and" binds tighter than "or". These facts are available:

@@ -33,7 +33,7 @@ type Simulator interface {
 	Payloads() []string
 }
 
-// Mutant is a Simulator that can disable protocol rules. It requires a build instrumented by scripts/mutants.
+// Mutant is a Simulator that can disable protocol rules. It requires a build instrumented by node/test/mutants.
 type Mutant interface {
 	Simulator
 	// Break disables the given rules, both in running nodes and in nodes that start later.

@@ -8,7 +8,7 @@ import (
 )
 
 func migrate(ctx *chain.Context) error {
-	payee := chain.PublicKey{31: 1} // see scripts/lab/testdata/payer.sh
+	payee := chain.PublicKey{31: 1} // see node/test/lab/testdata/payer.sh
 	return ctx.Mint(payee, "windfall", chain.NewAmount(1000))
 }
 

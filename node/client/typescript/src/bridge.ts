@@ -1,5 +1,5 @@
 // Deposits and withdrawals with an Ethereum wallet. The protocol is specified in
-// node/internal/modules/bridge/PROTOCOL.md.
+// node/modules/bridge/PROTOCOL.md.
 import { keccak_256 } from '@noble/hashes/sha3.js';
 import { accountOf, addressOf } from './accounts.js';
 import { hex, utf8 } from './bytes.js';

@@ -1,5 +1,5 @@
 // Computes the hedging delay: how long to wait for a response before also sending the request to another node. The Go
-// package node/internal/hedge implements the same rule and explains it.
+// package node/client/hedge implements the same rule and explains it.
 
 export const initialDelayMs = 250;
 const minDelayMs = 40;

@@ -1,4 +1,4 @@
-// Tests the requests that a Bridge sends to a wallet. scripts/page-test has end-to-end tests with real nodes.
+// Tests the requests that a Bridge sends to a wallet. node/test/browser has end-to-end tests with real nodes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { keccak_256 } from '@noble/hashes/sha3.js';

@@ -1,4 +1,4 @@
-// Tests the client's timing in virtual time, against simulated nodes. node/internal/sim tests the Go client
+// Tests the client's timing in virtual time, against simulated nodes. node/test/sim tests the Go client
 // against full nodes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,3 @@
-// Exports the internals that scripts/page-test benchmarks in a browser.
+// Exports the internals that node/test/browser benchmarks in a browser.
 export { accountKey, verifyProof } from '../dist/proofs.js';
 export { Signers } from '../dist/signers.js';

@@ -1,4 +1,4 @@
-// Tests `send` against a model of a three-node chain. scripts/page-test tests it against real nodes.
+// Tests `send` against a model of a three-node chain. node/test/browser tests it against real nodes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { RejectedError, UnavailableError, UnknownOutcomeError } from '../dist/errors.js';

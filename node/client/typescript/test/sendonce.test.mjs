@@ -1,4 +1,4 @@
-// Tests `sendOnce` and `cancel` against a model of a three-node chain. scripts/page-test tests them against real nodes.
+// Tests `sendOnce` and `cancel` against a model of a three-node chain. node/test/browser tests them against real nodes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KeyConflictError, transactionHash } from '../dist/index.js';

@@ -12,7 +12,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/blockstore/storetest"
 )
 
 var sold = []block.Event{{Type: "sold", Fields: []byte(`{"n":1}`)}, {Type: "sold", Fields: []byte(`{"n":2}`)}}

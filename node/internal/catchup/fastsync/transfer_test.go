@@ -15,7 +15,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/blockstore/storetest"
 )
 
 // TestTransfer verifies that a new node fetches the latest state from several peers.

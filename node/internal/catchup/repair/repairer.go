@@ -26,8 +26,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/apierror"
 	"github.com/baton-ha/baton/node/internal/archive"
+	"github.com/baton-ha/baton/node/internal/util/apierror"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -47,7 +47,7 @@ type Config struct {
 	Store *blockstore.Store
 	// Signers contains the block-signing keys listed in the genesis file.
 	Signers block.Signers
-	// Genesis rebuilds block 0 from the genesis file. It is implemented by *base.Base.
+	// Genesis rebuilds block 0 from the genesis file. It is implemented by *fullnode.Base.
 	Genesis interface{ MakeGenesis() (*block.Block, error) }
 	Logger  zerolog.Logger
 }

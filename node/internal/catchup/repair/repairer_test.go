@@ -11,8 +11,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/storetest"
 )
 
 // run runs r until the test ends.

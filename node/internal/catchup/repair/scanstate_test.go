@@ -13,7 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/merkle"
-	"github.com/baton-ha/baton/node/internal/storetest"
+	"github.com/baton-ha/baton/blockstore/storetest"
 )
 
 // saveEntries saves a checkpoint in which the first count keys have 1 KiB of the given byte as their value.

@@ -1,5 +1,5 @@
 // Package trace records a node's actions as JSON lines: its messages, writes, commits, signatures and leases. `baton
-// run --trace FILE` writes a trace, and the checker in node/internal/sim/protocol reads it.
+// run --trace FILE` writes a trace, and the checker in node/test/sim/protocol reads it.
 //
 // # Guarantees
 //

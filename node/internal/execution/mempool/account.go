@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // account holds one sender's ready and waiting transactions. Both lists are sorted by nonce, then by arrival. No nonce

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 

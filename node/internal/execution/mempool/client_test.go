@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 

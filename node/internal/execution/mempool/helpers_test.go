@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // blockMaker creates real transactions and builds real blocks from them.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 

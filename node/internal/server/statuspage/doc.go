@@ -23,7 +23,7 @@
 // The browser revalidates every file on each load (no-cache), and an ETag avoids downloading unchanged files. The HTML
 // and the scripts therefore always match, even after an upgrade.
 //
-// scripts/page-test tests the page in a real browser against real nodes.
+// node/test/browser tests the page in a real browser against real nodes.
 //
 // [textContent]: https://developer.mozilla.org/docs/Web/API/Node/textContent
 package statuspage

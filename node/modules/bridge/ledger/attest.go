@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // Execute records the sender's votes for events that have not been executed yet, and then executes those that have

@@ -9,7 +9,7 @@
 //	resolve   all three signer groups vote to drop events that the contract never emitted, and to burn a shortfall
 //
 // [Open] reads the bridges in a chain state, and [Bridges] reads those in a genesis file. FORMAT.md specifies the
-// messages and the state encoding, and ../../../internal/modules/bridge/PROTOCOL.md specifies the rules.
+// messages and the state encoding, and ../PROTOCOL.md specifies the rules.
 //
 // Applications should use only [Withdraw] and the events. Everything else may change with every release.
 package ledger

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // FuzzBridgeEntries checks that every state entry that a decoder accepts has exactly one encoding.

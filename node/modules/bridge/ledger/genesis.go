@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/codec"
+	"github.com/baton-ha/baton/node/chain/codec"
+	"github.com/baton-ha/baton/node/chain/ethsig"
 )
 
 // Limits on the "bridges" section of the genesis file.
@@ -18,7 +18,7 @@ const (
 	maxBridgeAssets = 32
 	// maxBridgeKeys is the maximum combined number of listeners and approvers. The contract stores all keys and tokens
 	// in a single transaction, which must fit within the EIP-7825 gas limit. TestLargestSets in
-	// node/internal/modules/bridge/evmtest measures the cost.
+	// node/modules/bridge/evmtest measures the cost.
 	maxBridgeKeys = 100
 	// maxPayGas is the maximum Config.PayGas. It leaves a payment transaction enough gas to verify the signatures.
 	maxPayGas = 10_000_000

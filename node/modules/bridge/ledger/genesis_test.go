@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 func TestGenesisWithBridges(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/ethsig"
 )
 
 var updateBlocks = flag.Bool("update-blocks", false, "write testdata/blocks.txt")

@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // The message types of the bridge module. On a chain with bridges, the App must not define types with these names.

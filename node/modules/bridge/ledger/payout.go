@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // The codes of the rejections that concern an order's payout id (PROTOCOL B25). All but the first are retryable, so

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // Progress is the mutable state of a bridge, which changes with contract events, withdrawals and votes.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/ethsig"
 )
 
 // rollbackModel runs keyed orders on a chain that is rolled back at random, against a contract that is not.

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/ethsig"
 )
 
 // withdrawalStep withdraws an amount of ETH or, if it has a body, runs the body inside Try and ignores the result.

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/ethsig"
 )
 
 // Config is one entry in the "bridges" section of a genesis file. It describes a contract on an external chain that

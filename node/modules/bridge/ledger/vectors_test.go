@@ -9,8 +9,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/ethsig"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata")

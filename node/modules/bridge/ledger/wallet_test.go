@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/blockstore/ethsig"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/statemachine"
+	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // BenchmarkSignatures compares the cost for a leader of parsing a transaction from an Ethereum wallet with that of an

@@ -1,0 +1,435 @@
+package provision
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/ethsig"
+)
+
+// BridgeOptions are the options of [AddBridge].
+type BridgeOptions struct {
+	// Dir is the directory that [Init] wrote. None of its nodes may have been started yet.
+	Dir    string
+	Bridge NewBridge
+	// Apps has the same meaning as [InitOptions.Apps].
+	Apps []chain.App
+	// Link describes how to reach the external chain. It is copied into the config of each bridge node.
+	Link config.Bridge
+	// RPC overrides the RPC URLs of Link for individual roles. Listeners and approvers need one URL per node, in node
+	// order: the first for listener1, the second for listener2, and so on.
+	RPC map[string][]string
+}
+
+// NewBridge provides the steps of [AddBridge] that depend on the bridge module. bridge.Deployment implements
+// it.
+type NewBridge interface {
+	Name() string
+	// AddTo adds the bridge to g with a placeholder contract, so that g can be validated before deployment.
+	AddTo(g *chain.Genesis)
+	// Deploy deploys the contract and records it in g. It returns the contract's address and the number of the
+	// external block that contains the deployment.
+	Deploy(g *chain.Genesis) (contract ethsig.Address, start uint64, err error)
+}
+
+// BridgeResult lists what AddBridge wrote.
+type BridgeResult struct {
+	Name     string   `json:"name"`
+	Contract string   `json:"contract"`
+	Start    uint64   `json:"start"`
+	Configs  []string `json:"configs"` // config.json path of each bridge node
+	// Submitters lists the Ethereum addresses of the submitters, which must be funded with Ether to pay for gas.
+	Submitters []string `json:"submitters"`
+	// Needs lists the steps that the operator must take on the bridge nodes' machines. It is set only if a config must
+	// be hidden from other users, because the service then needs to be granted access.
+	Needs []string `json:"needs,omitempty"`
+	// Systemd is true if the bridge nodes' directories are laid out like those of [InitOptions.Systemd].
+	Systemd bool `json:"-"`
+}
+
+// AddBridge adds a bridge to the files of a cluster that has not been started yet. When the first bridge is added, the
+// listener and approver keys are replaced with keys that the contract can verify, and each listener, approver and
+// submitter gets its own directory, such as listener1.
+//
+// A new bridge node follows the processors' configs: it uses their directory layout, connects with TLS if they serve
+// it, and both sends and requires a token if they require one. Its API listens only on loopback.
+func AddBridge(p config.Program, opts BridgeOptions) (*BridgeResult, error) {
+	b := &bridgeLayout{BridgeOptions: opts, program: p}
+	if err := b.load(); err != nil {
+		return nil, err
+	}
+	g := b.genesis
+	if g.Processor.Bridge == (chain.PublicKey{}) {
+		if err := b.generateKeys(); err != nil {
+			return nil, err
+		}
+	}
+	opts.Bridge.AddTo(g)
+	configs, err := b.buildConfigs()
+	if err := errors.Join(recordBlockZero(g, opts.Apps), err); err != nil {
+		return nil, err
+	}
+	submitters, err := b.submitterAddrs()
+	if err != nil {
+		return nil, err
+	}
+	if err := b.writeKeys(); err != nil {
+		return nil, err
+	}
+	contract, start, err := opts.Bridge.Deploy(g)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("deploy the contract: %w", err), b.removeKeys())
+	}
+	res := &BridgeResult{
+		Name: opts.Bridge.Name(), Contract: contract.String(), Start: start, Submitters: submitters,
+		Systemd: b.usesSystemd(),
+	}
+	// The tokens come first, because a later run issues none for a node that already has a config.
+	err = b.writeTokens()
+	for _, cfg := range configs {
+		if err != nil {
+			break
+		}
+		path := b.configPath(cfg.ID)
+		res.Configs = append(res.Configs, path)
+		mode := cfg.FileMode()
+		if old, err := os.Stat(path); err == nil && cfg.IsPrivate() {
+			mode = old.Mode().Perm()
+		}
+		if cfg.MayContainSecret() {
+			res.Needs = []string{accessHint}
+		}
+		err = config.ReplaceFile(path, cfg.Encode(), mode)
+	}
+	if err == nil { // the genesis file comes last, because a later run refuses a bridge that it already contains
+		err = errors.Join(recordBlockZero(g, opts.Apps), b.writeGenesis(configs))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("deployed contract %s, but failed to write the cluster's files: %w", res.Contract, err)
+	}
+	return res, nil
+}
+
+// bridgeLayout holds the state of one [AddBridge] call while it updates the cluster's files.
+type bridgeLayout struct {
+	BridgeOptions
+	program     config.Program
+	genesis     *chain.Genesis
+	processors  []*config.Config
+	roles       []roleNode
+	lastAPIPort int // highest API port of the existing nodes
+
+	authFiles map[string]string // contents of the processors' api.auth files, by path
+	newTokens []string          // ids of the nodes that need a token
+
+	payments *ethsig.PrivateKey // the processors' bridge key; nil if they already have one
+}
+
+// roleNode is a listener, approver or submitter node. key is nil if the node's key file already exists.
+type roleNode struct {
+	role, id string
+	key      *ethsig.PrivateKey
+}
+
+// load reads the genesis file and the node configs, and checks that no node has been started yet.
+func (b *bridgeLayout) load() (err error) {
+	if b.genesis, err = b.program.LoadGenesis(filepath.Join(b.Dir, config.GenesisName)); err != nil {
+		return err
+	}
+	if b.genesis.Listeners.Quorum == 0 || b.genesis.Approvers.Quorum == 0 {
+		return fmt.Errorf(
+			"%s has no listeners or no approvers: create the cluster with `%s init --listeners K/N --approvers K/N`",
+			b.Dir, b.program)
+	}
+	paths, err := filepath.Glob(filepath.Join(b.Dir, "*", "config.json"))
+	if err != nil {
+		return err
+	}
+	for _, path := range paths {
+		cfg, err := b.program.Load(path)
+		if err != nil {
+			return err
+		}
+		if cfg.HasData() {
+			return fmt.Errorf("node %s has already been started: a bridge can only be added before the chain is "+
+				"first started", cfg.ID)
+		}
+		if !cfg.IsReplica() {
+			b.processors = append(b.processors, cfg)
+		}
+		if _, port, err := net.SplitHostPort(cfg.API.Listen); err == nil {
+			n, _ := strconv.Atoi(port) // Load has validated the port
+			b.lastAPIPort = max(b.lastAPIPort, n)
+		}
+	}
+	if len(b.processors) == 0 {
+		return fmt.Errorf("%s has no processors", b.Dir)
+	}
+	if err := b.readAuthFiles(); err != nil {
+		return err
+	}
+	submitters, err := filepath.Glob(filepath.Join(b.Dir, config.RoleSubmitter+"*", "keys",
+		config.RoleSubmitter+".json"))
+	for _, path := range submitters {
+		b.roles = append(b.roles, roleNode{
+			role: config.RoleSubmitter, id: filepath.Base(filepath.Dir(filepath.Dir(path))),
+		})
+	}
+	for role, set := range map[string]*chain.SignerSet{
+		config.RoleListener: &b.genesis.Listeners,
+		config.RoleApprover: &b.genesis.Approvers,
+	} {
+		for i := range set.PublicKeys {
+			b.roles = append(b.roles, roleNode{role: role, id: numberedName(role, i)})
+		}
+	}
+	slices.SortFunc(b.roles, func(x, y roleNode) int { return bytes.Compare([]byte(x.id), []byte(y.id)) })
+	return err
+}
+
+// submitterAddrs returns the addresses of the submitters.
+func (b *bridgeLayout) submitterAddrs() ([]string, error) {
+	addresses := []string{}
+	for _, r := range b.roles {
+		if r.role != config.RoleSubmitter {
+			continue
+		}
+		key, err := b.program.LoadWalletKey(filepath.Join(b.Dir, r.id, "keys", config.RoleSubmitter+".json"))
+		if err != nil {
+			return nil, err
+		}
+		addresses = append(addresses, key.Address().String())
+	}
+	return addresses, nil
+}
+
+// generateKeys generates the processors' bridge key and new Ethereum keys for the listeners and approvers, and puts
+// the public keys into the genesis.
+func (b *bridgeLayout) generateKeys() (err error) {
+	if b.payments, err = ethsig.GenerateKey(); err != nil {
+		return err
+	}
+	g := b.genesis
+	g.Processor.Bridge = chain.EVMAccount(b.payments.Address())
+	sets := map[string]*chain.SignerSet{config.RoleListener: &g.Listeners, config.RoleApprover: &g.Approvers}
+	g.Listeners.PublicKeys, g.Approvers.PublicKeys = []chain.PublicKey{}, []chain.PublicKey{}
+	for i := range b.roles {
+		r := &b.roles[i]
+		set := sets[r.role]
+		if set == nil {
+			continue // submitters got their keys from Init
+		}
+		if r.key, err = ethsig.GenerateKey(); err != nil {
+			return err
+		}
+		set.PublicKeys = append(set.PublicKeys, chain.EVMAccount(r.key.Address()))
+	}
+	return nil
+}
+
+// writeKeys writes the generated keys to disk. It runs before deployment, so that a contract never depends on keys
+// that were not saved.
+func (b *bridgeLayout) writeKeys() error {
+	if err := b.removeKeys(); err != nil { // clean up after an interrupted run
+		return err
+	}
+	for _, r := range b.roles {
+		if r.key == nil {
+			continue
+		}
+		if err := writeRoleKey(b.Dir, r.id, r.role, r.key); err != nil {
+			return errors.Join(err, b.removeKeys())
+		}
+	}
+	if b.payments == nil {
+		return nil
+	}
+	for _, cfg := range b.processors {
+		if err := config.WriteNewFile(cfg.Resolve(cfg.Keys.Bridge), config.EncodeWalletKey(b.payments),
+			0o600); err != nil {
+			return errors.Join(err, b.removeKeys())
+		}
+	}
+	return nil
+}
+
+// removeKeys removes the files and directories that writeKeys creates.
+func (b *bridgeLayout) removeKeys() error {
+	var errs []error
+	for _, r := range b.roles {
+		if r.key != nil {
+			errs = append(errs, os.RemoveAll(filepath.Join(b.Dir, r.id)))
+		}
+	}
+	if b.payments != nil {
+		for _, cfg := range b.processors {
+			if err := os.Remove(cfg.Resolve(cfg.Keys.Bridge)); !errors.Is(err, os.ErrNotExist) {
+				errs = append(errs, err)
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (b *bridgeLayout) configPath(id string) string { return filepath.Join(b.Dir, id, "config.json") }
+
+// usesSystemd reports whether the processors' directories were written with [InitOptions.Systemd].
+func (b *bridgeLayout) usesSystemd() bool { return b.processors[0].MetaDir == config.ServiceStateDir }
+
+// newConfig returns the initial config of a bridge node. If the nodes share a machine, its ports start at basePort.
+func (b *bridgeLayout) newConfig(r roleNode, basePort int) *config.Config {
+	cfg := replicaConfig(r.id, b.processors, basePort, r.role)
+	if b.usesSystemd() {
+		cfg.GenesisFile = config.GenesisName
+		cfg.MetaDir = config.ServiceStateDir
+		cfg.DataDir = filepath.Join(cfg.MetaDir, config.DefaultDataDir)
+		cfg.API.Listen = joinAddr("127.0.0.1", portOf(b.processors[0].API.Listen))
+	}
+	if len(b.authFiles) > 0 {
+		// The node forwards requests with its own token, so it must check its clients' tokens too.
+		cfg.Keys.Token, cfg.API.Auth = tokenFile, authFile
+		b.newTokens = append(b.newTokens, r.id)
+	}
+	return cfg
+}
+
+// readAuthFiles reads the token files of the processors that require tokens.
+func (b *bridgeLayout) readAuthFiles() error {
+	b.authFiles = map[string]string{}
+	for _, p := range b.processors {
+		if p.API.Auth == "" {
+			continue
+		}
+		path := p.Resolve(p.API.Auth)
+		data, err := config.ReadFileLimited(path, config.MaxTokensBytes)
+		if err != nil {
+			return fmt.Errorf("api.auth of %s: %w", p.ID, err)
+		}
+		b.authFiles[path] = string(data)
+	}
+	return nil
+}
+
+// writeTokens issues a token to each new bridge node, and adds its hash to the processors' token files. The new nodes
+// get a copy of the first of these files.
+func (b *bridgeLayout) writeTokens() error {
+	if len(b.newTokens) == 0 {
+		return nil
+	}
+	var added strings.Builder
+	for _, id := range b.newTokens {
+		token, secret, err := settings.NewToken(id, settings.ScopeSubmit|settings.ScopeRead|settings.ScopeMonitor)
+		if err == nil {
+			err = config.ReplaceFile(filepath.Join(b.Dir, id, tokenFile), []byte(secret+"\n"), 0o600)
+		}
+		if err != nil {
+			return err
+		}
+		added.WriteString(token.String() + "\n")
+	}
+	var errs []error
+	write := func(path, old string) {
+		errs = append(errs, config.ReplaceFile(path, []byte(strings.TrimRight(old, "\n")+"\n"+added.String()), 0o644))
+	}
+	paths := slices.Sorted(maps.Keys(b.authFiles))
+	for _, path := range paths {
+		write(path, b.authFiles[path])
+	}
+	for _, id := range b.newTokens {
+		write(filepath.Join(b.Dir, id, authFile), b.authFiles[paths[0]])
+	}
+	return errors.Join(errs...)
+}
+
+// buildConfigs returns the config of each listener, approver and submitter, with the bridge added. It loads the node's
+// existing config, or creates a config if there is none.
+func (b *bridgeLayout) buildConfigs() ([]*config.Config, error) {
+	var list []*config.Config
+	port := b.lastAPIPort - portAPI + portsPerNode // first port range after the existing nodes
+	for _, r := range b.roles {
+		cfg, err := b.program.Load(b.configPath(r.id))
+		if errors.Is(err, os.ErrNotExist) {
+			cfg, err = b.newConfig(r, port), nil
+			port += portsPerNode
+		}
+		if err != nil {
+			return nil, err
+		}
+		file := "keys/" + r.role + ".json"
+		switch r.role {
+		case config.RoleListener:
+			cfg.Keys.Listener = file
+		case config.RoleApprover:
+			cfg.Keys.Approver, cfg.Sync.Mode = file, "block" // never trust another node's state
+		case config.RoleSubmitter:
+			cfg.Keys.Submitter = file
+		}
+		link := b.Link.WithDefaults()
+		link.Name = b.Bridge.Name()
+		number, _ := strconv.Atoi(r.id[len(r.role):])
+		switch urls := b.RPC[r.role]; {
+		case len(urls) == 0:
+		case r.role == config.RoleSubmitter:
+			link.RPC = urls
+		case number > len(urls):
+			return nil, fmt.Errorf("no RPC provider was given for %s", r.id)
+		default:
+			link.RPC = urls[number-1 : number]
+		}
+		if r.role == config.RoleSubmitter {
+			link.Rank = number - 1
+		}
+		// Drop any entry for this bridge that an interrupted run left behind.
+		cfg.Bridges = slices.DeleteFunc(cfg.Bridges, func(o config.Bridge) bool { return o.Name == link.Name })
+		cfg.Bridges = append(cfg.Bridges, link)
+		if err := cfg.Validate(); err != nil {
+			return nil, err
+		}
+		list = append(list, cfg)
+	}
+	return list, nil
+}
+
+// writeGenesis replaces every copy of the genesis file, and creates the copies that the bridge nodes' configs refer to.
+// If generateKeys replaced the listener and approver keys, it also deletes the old key files.
+func (b *bridgeLayout) writeGenesis(configs []*config.Config) error {
+	copies, err := filepath.Glob(filepath.Join(b.Dir, "*", config.GenesisName))
+	if err != nil {
+		return err
+	}
+	for _, cfg := range configs {
+		if cfg.GenesisFile == config.GenesisName {
+			copies = append(copies, filepath.Join(b.Dir, cfg.ID, config.GenesisName))
+		}
+	}
+	for _, path := range append(copies, filepath.Join(b.Dir, config.GenesisName)) {
+		if err := replaceJSONFile(path, b.genesis); err != nil {
+			return err
+		}
+	}
+	if b.payments == nil {
+		return nil
+	}
+	return errors.Join(os.RemoveAll(filepath.Join(b.Dir, "listeners")), os.RemoveAll(filepath.Join(b.Dir, "approvers")))
+}
+
+// replaceJSONFile atomically creates or replaces the file at path with the JSON encoding of v.
+func replaceJSONFile(path string, v any) error {
+	data, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	return config.ReplaceFile(path, append(data, '\n'), 0o644)
+}

@@ -1,0 +1,102 @@
+package cmdutil
+
+import (
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+const (
+	signsAnnotation      = "signs"
+	allowEmptyAnnotation = "allow-empty"
+)
+
+// Signing marks cmd and its subcommands as commands that sign their input, and returns cmd. See [CheckSigning].
+func Signing(cmd *cobra.Command) *cobra.Command {
+	if cmd.Annotations == nil {
+		cmd.Annotations = map[string]string{}
+	}
+	cmd.Annotations[signsAnnotation] = "true"
+	return cmd
+}
+
+func isSigning(cmd *cobra.Command) bool {
+	return cmd != nil && (cmd.Annotations[signsAnnotation] != "" || isSigning(cmd.Parent()))
+}
+
+// AllowEmpty makes [CheckSigning] accept an empty value for the named flag.
+func AllowEmpty(cmd *cobra.Command, name string) {
+	cobra.CheckErr(cmd.Flags().SetAnnotation(name, allowEmptyAnnotation, []string{}))
+}
+
+var (
+	integerType  = regexp.MustCompile(`^u?int\d*$`)
+	plainDecimal = regexp.MustCompile(`^-?(0|[1-9]\d*)$`)
+)
+
+// CheckSigning returns an error if a [Signing] command would sign something other than what the user has typed. args is
+// the command line, which cobra has already parsed. It refuses:
+//
+//   - A flag with two different values, because the first value would be dropped.
+//   - An empty value, as from an unset shell variable, because it would select the default. For example, --save ""
+//     would send the transaction.
+//   - Invalid UTF-8, which JSON encoding would replace with U+FFFD.
+//   - An integer that is not a plain decimal, because 010 would be read as 8.
+//
+// The error never quotes a string value, which may be a secret.
+func CheckSigning(cmd *cobra.Command, args []string) error {
+	if !isSigning(cmd) || cmd.HasSubCommands() {
+		return nil
+	}
+	flags := pflag.NewFlagSet(cmd.Name(), pflag.ContinueOnError)
+	flags.AddFlagSet(cmd.Flags())
+	seen := flagValues{}
+	return flags.ParseAll(args, func(f *pflag.Flag, value string) error {
+		switch _, isList := f.Value.(pflag.SliceValue); {
+		case value == "" && f.Annotations[allowEmptyAnnotation] == nil:
+			return fmt.Errorf("--%s is empty: specify a value", f.Name)
+		case !utf8.ValidString(value):
+			return fmt.Errorf("--%s is not valid UTF-8", f.Name)
+		case integerType.MatchString(f.Value.Type()) && !plainDecimal.MatchString(value):
+			return fmt.Errorf("--%s is %s: want a decimal number without leading zeros", f.Name, value)
+		case (isList || f.Value.Type() == "stringToString") && strings.Contains(value, "\n"):
+			// pflag parses a list as CSV, and reads only the first line.
+			return fmt.Errorf("--%s contains a line break: repeat the flag for each value", f.Name)
+		case f.Value.Type() == "stringToString":
+			return seen.addPairs(f.Name, value)
+		case isList:
+			return nil
+		}
+		return seen.add(f.Name, value)
+	})
+}
+
+// flagValues contains the values on a command line, keyed by flag name.
+type flagValues map[string]string
+
+func (v flagValues) add(name, value string) error {
+	if earlier, ok := v[name]; ok && earlier != value {
+		return fmt.Errorf("--%s is repeated with different values: specify it once", name)
+	}
+	v[name] = value
+	return nil
+}
+
+// addPairs adds a value such as "a=1,b=2". The flag may be repeated, but each key can have only one value.
+func (v flagValues) addPairs(name, list string) error {
+	pairs, err := csv.NewReader(strings.NewReader(list)).Read()
+	if err != nil {
+		return fmt.Errorf("--%s: %w", name, err)
+	}
+	for _, pair := range pairs {
+		key, value, _ := strings.Cut(pair, "=")
+		err = errors.Join(err, v.add(name+" "+key, value))
+	}
+	return err
+}

@@ -1,0 +1,140 @@
+package rootcmd
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cli/clitest"
+	"github.com/baton-ha/baton/node/cli/cmdutil"
+)
+
+// offlineSigner runs tx commands that save their transaction without contacting a node.
+type offlineSigner struct {
+	program   *CLI
+	key, file string
+}
+
+func newOfflineSigner(t *testing.T) offlineSigner {
+	t.Helper()
+	type entry struct {
+		Text  string    `json:"text,omitempty"`
+		Count uint64    `json:"count,omitempty"`
+		Notes []newNote `json:"notes,omitempty"`
+		Open  bool      `json:"open"`
+	}
+	app := diary("diary-1", chain.Handlers{
+		chain.Transfers(), chain.On("entry", func(*chain.Context, entry) error { return nil }),
+	})
+	key, _ := newKeyFile(t)
+	return offlineSigner{New("baton", allModules, app), key, filepath.Join(t.TempDir(), "tx.json")}
+}
+
+func (s offlineSigner) args(command string) []string {
+	return slices.Concat(strings.Fields(command), []string{
+		"--api", closedURL(), "--key", s.key, "--chain-id", "c", "--genesis", receiver, "--nonce", "1",
+		"--save", s.file,
+	})
+}
+
+func TestTxRefusesInputThatItWouldAlter(t *testing.T) {
+	s := newOfflineSigner(t)
+	pay := "tx transfer --amount 5 --to " + receiver
+	for _, tt := range []struct{ command, want string }{
+		{pay + " --amount 6", "--amount is repeated"},
+		{pay + " --idempotency-key a --idempotency-key b", "--idempotency-key is repeated"},
+		{pay + " --key other.json", "--key is repeated"},
+		{pay + " 000", `"000"`},
+		{pay + " --asset=", "--asset is empty"},
+		{pay + " --account=", "--account is empty"},
+		{pay + " --save=", "--save is empty"},
+		{pay + " --asset \xff", "--asset is not valid UTF-8"},
+		{pay + " --salt \xff", "--salt is not valid UTF-8"},
+		{pay + " --max-height 010", "without leading zeros"},
+		{pay + " --nonce 0x1", "want a decimal number"},
+		{"tx set-threshold --threshold 010", "without leading zeros"},
+		{"upgrade confirm --to v2 --proposed-at 010", "without leading zeros"},
+		{`tx send --message {"type":"a"} --message {"type":"b"}`, "--message is repeated"},
+		{`tx send --message {"type":"a"}{"type":"b"}`, "want a JSON object"},
+		{`tx send --message {"Type":"a"}`, "want a JSON object"},
+		{`tx send --message {"type":"a","n":1,"n":2}`, "n: duplicate key"},
+		{`tx send --message {"type":"\ud800"}`, "unpaired surrogate"},
+		{"tx entry --text M\xfcller", "--text is not valid UTF-8"},
+		{"tx entry --text " + strings.Repeat("x", block.MaxPayloadBytes), "limit is"},
+		{"tx entry --count 010", "want a whole number"},
+		{"tx entry --count 1.5", "want a whole number"},
+		{"tx entry --count 18446744073709551616", "want a whole number"},
+		{"tx entry --open false", `"false"`},
+		{"tx entry --open --open=false", "--open is repeated"},
+		{"tx entry --notes [][]", "want an array"},
+		{`tx entry --notes [{"day":"a"}] --notes [{"day":"b"}]`, "--notes is repeated"},
+		{`tx entry --notes [{"day":"a","day":"b"}]`, "duplicate key"},
+	} {
+		clitest.MustContain(t, clitest.MustFail(t, s.program, s.args(tt.command)...), tt.want)
+		if os.Remove(s.file) == nil {
+			t.Errorf("%.80q signed a transaction", tt.command)
+		}
+	}
+}
+
+func TestTxSignsItsInputExactly(t *testing.T) {
+	s := newOfflineSigner(t)
+	for command, want := range map[string]string{
+		"tx entry --text= --salt= --token= --nonce 1":         `"text":""`,
+		"tx entry --count 18446744073709551615":               `"count":18446744073709551615`,
+		`tx entry --notes [{"DAY":"a","unknown":1}]`:          `[{"DAY":"a","unknown":1}]`,
+		`tx send --message {"type":"a","n":9007199254740993}`: `{"type":"a","n":9007199254740993}`,
+	} {
+		clitest.MustRemark(t, s.program, s.args(command), "use `tx cosign`")
+		var req api.TxRequest
+		if err := cmdutil.ReadJSONFile(s.file, &req); err != nil {
+			t.Fatal(err)
+		}
+		clitest.MustContain(t, req.Payload, want)
+	}
+}
+
+func TestCosignRefusesAFileThatItWouldAlter(t *testing.T) {
+	s := newOfflineSigner(t)
+	for text, want := range map[string]string{
+		`{"payload":"{\"salt\":\"\ud800\"}"}`: "unpaired surrogate",
+		"{\"payload\":\"\xff\"}":              "not UTF-8",
+		`{"payload":"{}"} {"payload":"{}"}`:   "not JSON",
+		`{"payload":"{} {}"}`:                 "not JSON",
+		`{"payload":"{}","payload":"[]"}`:     "duplicate key",
+		`{"Payload":"{}"}`:                    "unknown key",
+	} {
+		if err := os.WriteFile(s.file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		clitest.MustContain(t, mustFail(t, "tx", "cosign", s.file, "--key", s.key, "--yes"), want)
+	}
+}
+
+func TestSigningCommandsIgnoreNoFlag(t *testing.T) {
+	key, _ := newKeyFile(t)
+	direct := "bridge direct pause --genesis g --rpc http://x --key k --signature "
+	deposit := "bridge deposit --api http://x --rpc http://x --key k --asset ETH --amount 1"
+	for _, tt := range []struct{ command, want string }{
+		{"tx cosign f --key a --key b", "--key is repeated"},
+		{"tx set-threshold --api http://x --threshold 2 --key " + key + " --cosigner " + key, "only 1 of its keys"},
+		{"key grant f --key a --key b", "--key is repeated"},
+		{"key rotate-processor --request=", "--request is empty"},
+		{"upgrade propose --to a --to b", "--to is repeated"},
+		{"bridge change --limit ETH=1,TOK=2 --limit ETH=3", "--limit ETH is repeated"},
+		{"bridge change --limit ETH=1\nTOK=2", "--limit contains a line break"},
+		{"bridge deploy --pay-gas 0300000", "without leading zeros"},
+		{"bridge resolve --burn=", "--burn is empty"},
+		{direct + "ab", "--signature requires --payer"},
+		{direct + "ab\ncd", "--signature contains a line break"},
+		{deposit + " --to=", "--to is empty"},
+		{deposit + " --last-change f", "--last-change requires --genesis"},
+	} {
+		clitest.MustContain(t, mustFail(t, strings.Split(tt.command, " ")...), tt.want)
+	}
+}

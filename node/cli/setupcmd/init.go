@@ -1,0 +1,175 @@
+package setupcmd
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/provision"
+	"github.com/baton-ha/baton/config/shellquote"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cli/cmdutil"
+	"github.com/baton-ha/baton/node/cli/terminal/output"
+)
+
+func newInitCmd(p *cmdutil.Program) *cobra.Command {
+	var (
+		opts                 provision.InitOptions
+		fund                 []string
+		app                  string
+		listeners, approvers string
+		asJSON               bool
+	)
+	var root string
+	var rootKeys []string
+	cmd := &cobra.Command{
+		Use:   "init --out DIR [--nodes N]",
+		Short: "Generate the config files and keys for a new cluster",
+		Long: "init generates all keys for a new cluster, and writes DIR/genesis.json and, for each node I,\n" +
+			"DIR/nodeI/config.json and DIR/nodeI/keys. DIR must be empty or new. Move each node's directory and\n" +
+			"genesis.json to its host, store DIR/roots offline, and delete the rest.\n\n" +
+			"Without --hosts, all nodes run on 127.0.0.1, with their ports ten apart. With --hosts, each node\n" +
+			"uses two TCP ports on its own host: base-port for the other nodes, and base-port+2 for the API.\n\n" +
+			"DIR/node1/data contains a one-time authorization to bootstrap the chain, which the first start\n" +
+			"consumes. A copy made before that start would bootstrap the chain again, so never use one as a\n" +
+			"backup. With --systemd, or if you change node1's data_dir, run `baton bootstrap` instead.",
+		Example: "  baton init --nodes 3 --out cluster --fund $(baton key new --out me.json)=1000000",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := errors.Join(p.RequireModule("--indexers", "index", opts.Indexers > 0),
+				p.RequireModule("--submitters", "bridge", opts.Submitters > 0)); err != nil {
+				return err
+			}
+			if cmd.Flags().Changed("nodes") && opts.Nodes < 1 {
+				return fmt.Errorf("--nodes is %d: want at least 1", opts.Nodes)
+			}
+			if !cmd.Flags().Changed("nodes") && len(opts.Hosts) > 0 {
+				opts.Nodes = len(opts.Hosts)
+			}
+			opts.ChainVersion = p.Apps[0].Version
+			var err error
+			if opts.Fund, err = parseFund(fund); err != nil {
+				return err
+			}
+			if opts.Listeners, err = parseQuorum("--listeners", listeners); err != nil {
+				return err
+			}
+			if opts.Approvers, err = parseQuorum("--approvers", approvers); err != nil {
+				return err
+			}
+			if opts.Root, err = parseQuorum("--root", root); err != nil {
+				return err
+			}
+			for _, text := range rootKeys {
+				key, err := chain.ParsePublicKey(text)
+				if err != nil {
+					return fmt.Errorf("--root-key %.80q: %w", text, err)
+				}
+				opts.RootKeys = append(opts.RootKeys, key)
+			}
+			if opts.App, err = cmdutil.ReadSection(app); err != nil {
+				return err
+			}
+			opts.Apps = p.Apps
+			res, err := provision.Init(p.Program, opts)
+			if err != nil {
+				return fmt.Errorf("init: %w", err)
+			}
+			err = output.Result(cmd, asJSON, res, "wrote %s for chain %s\n", filepath.Join(res.Dir, "genesis.json"),
+				res.ChainID)
+			output.Remark(cmd, "%s", formatStartSteps(p.Program, opts, res))
+			return err
+		},
+	}
+	f := cmd.Flags()
+	f.IntVar(&opts.Nodes, "nodes", 3, "number of nodes")
+	cmdutil.RequireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
+	f.StringVar(&opts.ChainID, "chain-id", "", "id of the chain (default: baton- and 8 random digits)")
+	f.StringSliceVar(&opts.Hosts, "hosts", nil, "one address or host name for each node: a,b,c"+cmdutil.NATHelp)
+	f.IntVar(&opts.BasePort, "base-port", 7000, "first port")
+	f.StringArrayVar(&fund, "fund", nil,
+		"PUBKEYHEX=AMOUNT[:ASSET]: initial balance of an account, by default of the asset native; may be repeated")
+	cmdutil.AddApp(cmd, &app)
+	f.BoolVar(&opts.Systemd, "systemd", false,
+		"with --hosts: lay out each nodeI for the packaged systemd unit, to be copied to /etc/baton on its host")
+	f.StringVar(&listeners, "listeners", "", "K/N: create N listener keys with a quorum of K")
+	f.StringVar(&approvers, "approvers", "", "K/N: create N approver keys with a quorum of K")
+	f.StringVar(&root, "root", "", "K/N: require K of N root keys to replace a leaked processor key (default 1/1)")
+	f.StringArrayVar(&rootKeys, "root-key", nil,
+		"public key of a root key that was generated elsewhere; may be repeated")
+	f.IntVar(&opts.Submitters, "submitters", 0, "number of bridge submitter keys to generate; see bridge deploy")
+	f.IntVar(&opts.Replicas, "replicas", 0, "number of replicas, which serve the API but do not vote")
+	f.IntVar(&opts.Indexers, "indexers", 0,
+		"number of indexers, which store the transaction history in an SQL database")
+	cmdutil.AddJSON(cmd, &asJSON)
+	return cmd
+}
+
+// parseFund parses the --fund values into initial balances, keyed by account and then by asset.
+func parseFund(list []string) (map[string]map[string]string, error) {
+	fund := map[string]map[string]string{}
+	for _, text := range list {
+		key, amount, ok := strings.Cut(text, "=")
+		if !ok {
+			return nil, fmt.Errorf("--fund is %q: want PUBKEYHEX=AMOUNT[:ASSET]", text)
+		}
+		amount, asset, ok := strings.Cut(amount, ":")
+		if !ok {
+			asset = chain.NativeAsset
+		}
+		key = strings.ToLower(key)
+		if account, err := chain.ParseAccount(key); err == nil && strings.HasPrefix(key, "0x") {
+			key = account.String()
+		}
+		if _, twice := fund[key][asset]; twice {
+			return nil, fmt.Errorf("--fund lists %s twice for the asset %s: use the sum of the amounts", key, asset)
+		}
+		if fund[key] == nil {
+			fund[key] = map[string]string{}
+		}
+		fund[key][asset] = amount
+	}
+	return fund, nil
+}
+
+func parseQuorum(flag, text string) (provision.KofN, error) {
+	if text == "" {
+		return provision.KofN{}, nil
+	}
+	q, err := provision.ParseKofN(text)
+	if err != nil {
+		return q, fmt.Errorf("%s: %w", flag, err)
+	}
+	return q, nil
+}
+
+// formatStartSteps tells the operator how to start the new cluster.
+func formatStartSteps(program config.Program, opts provision.InitOptions, res *provision.InitResult) string {
+	var b strings.Builder
+	b.WriteString("start the nodes with:\n")
+	for i, path := range res.Configs {
+		fmt.Fprintf(&b, "  %s    # %s\n", startCommand(program, opts, i, path), res.APIURLs[i])
+	}
+	if opts.Systemd {
+		fmt.Fprintf(&b, "then bootstrap the chain, once and on one machine:\n  %s bootstrap\n", program)
+	}
+	if res.Roots != "" {
+		fmt.Fprintf(&b, "move %s to a safe place offline: no node needs the root keys, but you will need them if the "+
+			"processor key leaks\n", res.Roots)
+	}
+	return b.String()
+}
+
+// startCommand returns the shell command that starts node i, whose config.json is at path.
+func startCommand(program config.Program, opts provision.InitOptions, i int, path string) string {
+	if !opts.Systemd {
+		return fmt.Sprintf("%s run --config %s", program, shellquote.Word(path))
+	}
+	host, _, _ := strings.Cut(opts.Hosts[i], "=")
+	return fmt.Sprintf("scp -pr %s %s && ssh root@%s systemctl enable --now baton",
+		shellquote.Path(filepath.Dir(path)+"/."), shellquote.Remote(host, config.ServiceDir+"/"), host)
+}

@@ -1,0 +1,266 @@
+package fullnode
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/catchup"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/reads"
+	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/internal/submit"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
+	"github.com/baton-ha/baton/node/internal/util/apierror"
+)
+
+const (
+	// MaxReadyLag is how many blocks a ready node may be behind the leader.
+	MaxReadyLag = 50
+	// subscriberBuffer is how many events a subscriber may fall behind before its channel is closed. Events for failed
+	// transactions are dropped earlier than that, but there is room for those of one full batch.
+	subscriberBuffer = 2 * api.MaxBatchSize
+)
+
+// Backend provides the public methods that processors and replicas have in common. Both embed it.
+type Backend struct {
+	*reads.Reader
+	base *Base
+}
+
+// Kill simulates a crash by stopping the node without transferring leadership. It is meant for application tests.
+func (b *Backend) Kill() { b.base.Fail(ErrKilled) }
+
+// Started returns a channel that is closed once Run has started all components and the API is listening.
+func (b *Backend) Started() <-chan struct{} { return b.base.started }
+
+// APIAddr returns the address that the API listens on, or "" if the node has not started yet.
+func (b *Backend) APIAddr() string {
+	select {
+	case <-b.base.started:
+		return b.base.server.Addr().String()
+	default:
+		return ""
+	}
+}
+
+// ReadersAddr returns the address of the sync.listen listener, which serves non-members such as replicas, or nil if it
+// is not listening.
+func (b *Backend) ReadersAddr() net.Addr {
+	if a := b.base.readersAddr.Load(); a != nil {
+		return *a
+	}
+	return nil
+}
+
+// Subscribe returns a channel that delivers all subsequent events.
+func (b *Backend) Subscribe(ctx context.Context) <-chan api.Event {
+	return b.base.Events.Subscribe(ctx, subscriberBuffer)
+}
+
+// Gatherer returns this node's metrics.
+func (b *Backend) Gatherer() prometheus.Gatherer { return b.base.Metrics }
+
+// AddMetrics registers an additional collector, so that its metrics are served along with the node's.
+func (b *Backend) AddMetrics(c prometheus.Collector) error { return b.base.Metrics.Register(c) }
+
+// Service is a module that runs alongside the chain, such as the SQL index or a bridge role.
+//
+// If a service also implements [health.Source], its problems are included in the node's health. If it implements
+// [server.Index] or [server.Bridges], it serves the corresponding API routes.
+type Service interface {
+	prometheus.Collector
+	// Run runs the service until ctx is canceled. The node calls it once, before the API starts listening.
+	Run(ctx context.Context)
+	// Close is called when the node closes, even if Run was never called.
+	Close() error
+}
+
+// Watcher is implemented by a Service that may monitor something outside the chain. A replica with an active Watcher
+// keeps running after it has rejected a block. Otherwise, compromised processors could disable the monitoring with a
+// single invalid block.
+type Watcher interface{ HasWatcher() bool }
+
+// HasWatcher reports whether any of the node's services is an active Watcher.
+func (b *Base) HasWatcher() bool {
+	return slices.ContainsFunc(b.services, func(s Service) bool {
+		w, ok := s.(Watcher)
+		return ok && w.HasWatcher()
+	})
+}
+
+// AddService registers a service. The node then runs it, serves its routes and metrics, and closes it. Call AddService
+// before Run.
+func (b *Backend) AddService(s Service) error {
+	b.base.services = append(b.base.services, s)
+	if index, ok := s.(server.Index); ok {
+		b.base.server.SetIndex(index)
+	}
+	if bridges, ok := s.(server.Bridges); ok {
+		b.base.server.SetBridges(bridges)
+	}
+	return b.AddMetrics(s)
+}
+
+// FinalChain gives an indexer access to this node's final blocks.
+func (b *Backend) FinalChain() *execution.FinalChain { return b.base.Final }
+
+// Leaders returns the history of leaders that this node has observed since it started.
+func (b *Backend) Leaders() api.Leaders { return b.base.Leaders.Leaders(b.base.cfg.ID, time.Now()) }
+
+// Reload implements server.AdminNode by calling Config.Reload.
+func (b *Backend) Reload(ctx context.Context) (adminapi.ReloadResult, error) {
+	if b.base.cfg.Reload == nil {
+		return adminapi.ReloadResult{}, apierror.Rejected("this node has no config file to reload")
+	}
+	return b.base.cfg.Reload(ctx)
+}
+
+// DryRun implements server.Application. Replicas and processors both execute the transaction locally.
+func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error) {
+	result, err := b.Try(ctx, tx, time.Now())
+	if err != nil {
+		return api.DryRun{}, submit.ClientError(err)
+	}
+	if b.base.cfg.API.RequireGenesis && !result.Tx.HasGenesisHash() {
+		return api.DryRun{}, apierror.GenesisMissing()
+	}
+	out := api.DryRun{
+		DryRun: true, Hash: tx.Hash(), Height: result.Events.Height, Events: api.NewTxEvents(&result.Events, 0),
+		Balances: make([]api.BalanceChange, len(result.Balances)),
+	}
+	for i, c := range result.Balances {
+		out.Balances[i] = api.BalanceChange{
+			Account: block.Key(c.Account), Asset: c.Asset, Before: c.Before.String(), After: c.After.String(),
+		}
+	}
+	return out, nil
+}
+
+// SetPendingRestart sets what the node reports as [api.NodeReport.PendingRestart].
+func (b *Backend) SetPendingRestart(changes []string) { b.base.pendingRestart.Store(&changes) }
+
+// PendingRestart returns the changes most recently passed to [Backend.SetPendingRestart].
+func (b *Base) PendingRestart() []string {
+	if changes := b.pendingRestart.Load(); changes != nil {
+		return *changes
+	}
+	return nil
+}
+
+// SetRateLimit changes how many requests per second the API accepts from each client (see server.Config).
+func (b *Backend) SetRateLimit(perSecond, burst int) { b.base.server.SetRateLimit(perSecond, burst) }
+
+// SetTokens replaces the access tokens that the API and sync.listen accept, and cancels in-flight requests that use a
+// removed token.
+func (b *Backend) SetTokens(tokens settings.Tokens) { b.base.server.SetTokens(tokens) }
+
+// Tokens returns the accepted access tokens, or nil if requests do not require a token.
+func (b *Backend) Tokens() settings.Tokens { return b.base.server.Tokens() }
+
+// SetCertificate replaces the API's TLS certificate. It returns server.ErrNoTLS if the API was started without TLS.
+func (b *Backend) SetCertificate(cert tls.Certificate) error {
+	return b.base.server.SetCertificate(cert)
+}
+
+// CheckExecuted returns nil if this node computed the final state at height h by executing the blocks itself (see
+// catchup.CheckExecuted).
+func (b *Backend) CheckExecuted(h block.Height) error {
+	return catchup.CheckExecuted(b.base.Store, fastsync.TrustedBlockFromPin(b.base.cfg.Sync.Pin), h)
+}
+
+// PersistChain returns once all blocks that are final on this node are durable on its disk. A replica otherwise syncs
+// them in the background, so a crash can lose the latest ones. PersistChain fails if the store has failed or is closed.
+func (b *Backend) PersistChain() error {
+	return b.base.Store.Write(blockstore.Batch{}) // batches become durable in order
+}
+
+// Status returns the fields of api.Status that describe the local chain. st must be a final state.
+func (b *Base) Status(st *statemachine.State) api.Status {
+	problems := b.Monitor.Problems()
+	versions := b.Executor.CodeVersions()
+	out := api.Status{
+		ID: b.cfg.ID, Height: st.Height(), Base: b.Store.Base(), TipHash: st.BlockHash(), StateRoot: st.Root(),
+		ChainID: st.ChainID(), Genesis: b.Final.Genesis().Hash(), ChainVersion: st.ChainVersion(),
+		CodeVersion: strings.Join(versions, ","), CodeVersions: versions,
+		PID: os.Getpid(), SupervisorPID: b.cfg.SupervisorPID, Members: []api.Member{},
+		Health: health.Summary(problems), Problems: problems,
+		Syncing: b.role.Follower.View().LeaderHeight > st.Height()+MaxReadyLag,
+	}
+	if p, busy := b.Installer.Progress(); busy {
+		out.Syncing = true
+		out.Sync = &api.SyncStatus{
+			Height: p.Height, Done: p.Done, Bytes: p.Bytes, Chunks: p.Chunks,
+			BytesPerSecond: int64(p.BytesPerSecond), RemainingMs: p.Remaining.Milliseconds(),
+		}
+	}
+	return out
+}
+
+// Collector adapts a function to prometheus.Collector. It is used for values that the components track themselves,
+// which the function reads at scrape time.
+type Collector func(Samples)
+
+// Describe sends nothing, which makes this an unchecked collector: its metrics are described when they are collected.
+func (Collector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c Collector) Collect(ch chan<- prometheus.Metric) { c(ch) }
+
+// NewDesc returns the descriptor for a Collector's metric, adding the "baton_" prefix to name.
+func NewDesc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("baton_"+name, help, labels, nil)
+}
+
+// Samples is the channel to which a Collector sends its metrics.
+type Samples chan<- prometheus.Metric
+
+// Gauge sends the value of a gauge.
+func (s Samples) Gauge(name, help string, v float64) {
+	s <- prometheus.MustNewConstMetric(NewDesc(name, help), prometheus.GaugeValue, v)
+}
+
+// Counter sends the value of a counter.
+func (s Samples) Counter(name, help string, v uint64) {
+	s <- prometheus.MustNewConstMetric(NewDesc(name, help), prometheus.CounterValue, float64(v))
+}
+
+// BoolToFloat converts a boolean to a gauge value: 1 for true and 0 for false.
+func BoolToFloat(ok bool) float64 {
+	if ok {
+		return 1
+	}
+	return 0
+}
+
+func (b *Base) collectMetrics(s Samples) {
+	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.",
+		BoolToFloat(b.role.Node.Ready() == nil))
+	s.Gauge("code_missing",
+		"1 while this binary lacks the code version that the next block requires. Install the newer binary.",
+		BoolToFloat(b.CheckAppVersion() != nil))
+	s.Gauge("height", "Height of the latest final block on this node.", float64(b.Final.Height()))
+	s.Gauge("leader_height", "Latest final height that the leader is known to have.",
+		float64(b.role.Follower.View().LeaderHeight))
+	s.Counter("state_cache_misses_total",
+		"State tree nodes read from the store because they were not in the state cache.",
+		b.Final.State().Map().CacheMisses())
+	s.Gauge("base_height", "Lowest height from which all blocks are stored.", float64(b.Store.Base()))
+	if u, err := b.Store.DiskUsage(); err == nil {
+		s.Gauge("disk_store_bytes", "Size of the data directory in bytes.", float64(u.StoreBytes))
+		s.Gauge("disk_free_bytes", "Free bytes on the file system of the data directory.", float64(u.FreeBytes))
+	}
+}

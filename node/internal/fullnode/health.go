@@ -1,0 +1,159 @@
+package fullnode
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain/codec"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/health"
+)
+
+// CheckHealth implements health.Source. It combines the problems specific to the node's Role with the problems that any
+// node can have.
+func (b *Base) CheckHealth(now time.Time) []api.Problem {
+	c := b.role.Node.Cluster()
+	problems := slices.Concat(b.role.Health.CheckHealth(now), b.Backend.CheckHealth(now),
+		health.BinaryMismatch(&c, b.Fingerprints))
+	if err := b.CheckAppVersion(); err != nil && !errors.Is(err, execution.ErrNoState) {
+		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
+	}
+	if err := b.Repairer.Failure(); err != nil {
+		problems = append(problems, health.NewProblem(api.ReasonCorrupt, "%v", err))
+	}
+	if err := b.Scrubber.Failure(); err != nil {
+		problems = append(problems, health.NewProblem(api.ReasonDiskFailing, "stored data cannot be read: %.300v", err))
+	}
+	for _, s := range b.services {
+		if source, ok := s.(health.Source); ok {
+			problems = append(problems, source.CheckHealth(now)...)
+		}
+	}
+	if valid, ok := b.server.CertificateValidity(); ok {
+		if err := valid.Check(now); err != nil {
+			problems = append(problems, health.NewProblem(api.ReasonCertificate, "%v", err))
+		} else if valid.ExpiresSoon(now) {
+			problems = append(problems, health.NewProblem(api.ReasonCertificate,
+				"the API's TLS certificate is valid only until %s", health.FormatTime(valid.NotAfter.UnixMilli())))
+		}
+	}
+	return problems
+}
+
+// ReportPath is the path on a processor's sync.listen listener to which replicas post a ReplicaReport. Without these
+// reports, a replica's problems would not appear in the cluster status.
+const ReportPath = "/sync/v1/report"
+
+// ReportInterval is how often a replica posts a ReplicaReport while it has problems.
+const ReportInterval = 2 * time.Second
+
+// ReplicaReport lists a replica's problems. The sender is authenticated by an access token at best, so a report
+// contains only reason codes and no free text.
+type ReplicaReport struct {
+	ID      string       `json:"id"`
+	Reasons []api.Reason `json:"reasons"`
+}
+
+// ReplicaProblemText returns the description of a problem reported by a replica, or "" if replicas do not report that
+// reason.
+func ReplicaProblemText(r api.Reason) string {
+	return map[api.Reason]string{
+		api.ReasonCodeMissing:    "the binary lacks the application version that the chain runs",
+		api.ReasonBinaryMismatch: "the binary contains different code under the same version name",
+		api.ReasonIndex:          "the index database or the application's Index method is failing",
+		api.ReasonNondeterminism: "a block could not be reproduced",
+		api.ReasonHandler:        "the application crashed the process",
+		api.ReasonCrashed:        "the process crashed and was restarted",
+		api.ReasonQuery:          "a query is hanging",
+		api.ReasonDiskLow:        "the disk is low on free space",
+		api.ReasonDiskFull:       "the disk is full",
+		api.ReasonDiskFailing:    "the disk is failing",
+		api.ReasonCorrupt:        "the data directory is corrupt",
+		api.ReasonChainMismatch:  "the local blocks do not match the chain",
+		api.ReasonForked:         "the local blocks are on a fork of the chain",
+		api.ReasonSyncStalled:    "block sync has stalled",
+		api.ReasonBehind:         "block sync has been behind for more than a minute",
+		api.ReasonIndexBehind:    "the index is behind or incomplete",
+		api.ReasonWebhook:        "a webhook is failing or behind",
+		api.ReasonBridge:         "a bridge role is failing",
+		api.ReasonCertificate:    "the TLS certificate is expiring or invalid",
+	}[r]
+}
+
+func (b *Base) handleReport(w http.ResponseWriter, r *http.Request) {
+	const maxBytes = 1 << 10
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(ReportInterval))
+	var report ReplicaReport
+	if json.NewDecoder(io.LimitReader(r.Body, maxBytes)).Decode(&report) != nil || !codec.ValidName(report.ID) {
+		http.Error(w, "malformed report", http.StatusBadRequest)
+		return
+	}
+	host, _, _ := net.SplitHostPort(r.RemoteAddr)
+	for _, reason := range report.Reasons {
+		if text := ReplicaProblemText(reason); text != "" {
+			p := health.NewProblem(api.ReasonReplica, "the replica %s at %s reports: %s", report.ID, host, text)
+			b.Monitor.Note(p.Text, p, 3*ReportInterval)
+		}
+	}
+}
+
+func (b *Base) runMonitor(ctx context.Context) { b.Monitor.Run(ctx, b) }
+
+// registerMetrics registers the metrics that every node has.
+func (b *Base) registerMetrics() {
+	build := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "baton_build_info",
+		Help: "Always 1. The labels identify the node, its chain and the version of its binary.",
+		ConstLabels: prometheus.Labels{
+			"node": b.cfg.ID, "chain_id": b.cfg.Genesis.ChainID, "version": b.cfg.Version,
+			"goversion": runtime.Version(),
+		},
+	})
+	build.Set(1)
+	// The standard process collector reads the start time from /proc/stat, which our systemd units hide, so export it
+	// separately.
+	started := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "baton_start_time_seconds", Help: "Unix time at which this node started.",
+	})
+	started.SetToCurrentTime()
+	b.Metrics.MustRegister(build, started, Collector(b.collectMetrics), Collector(b.collectHealth),
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+}
+
+func (b *Base) collectHealth(s Samples) {
+	c := b.role.Node.Cluster()
+	resilience := health.Assess(&c)
+	s.Gauge("verdict", "Verdict of `baton status` on this node: 0 is OK, 1 a warning, 2 critical.",
+		float64(c.Verdict.Level.ExitStatus()))
+	_, frozen := health.FindProblem(c.Problems, api.ReasonUnresponsive) // a frozen node's view is out of date
+	s.Gauge("has_leader", "1 while this node is the leader or is in contact with a leader.",
+		BoolToFloat(c.Leader != "" && !frozen))
+	s.Gauge("voters",
+		"Number of voters in the cluster, or 0 if this node has not joined a cluster yet.", float64(resilience.Voters))
+	s.Gauge("voters_alive", "Voters that respond to this node, including itself.", float64(resilience.Alive))
+	s.Gauge("failures_tolerated",
+		"How many more voters can stop without halting the chain. Negative if the majority is already lost.",
+		float64(resilience.StopsTolerated()))
+	s.Gauge("disk_failures_tolerated",
+		"How many more disks can be lost without halting the chain or losing retained blocks.",
+		float64(resilience.DiskLossesTolerated()))
+	s.Gauge("backfill_remaining_blocks",
+		"Old blocks that this node has yet to fetch from the members.",
+		float64(health.BackfillRemaining(&c, b.StoredHistory())))
+	s.Gauge("paused", "1 while an operator has paused automatic membership changes.", BoolToFloat(c.PausedUntil > 0))
+	if valid, ok := b.server.CertificateValidity(); ok {
+		s.Gauge("certificate_expiry_timestamp_seconds", "Unix time at which the TLS certificate of the API expires.",
+			float64(valid.NotAfter.Unix()))
+	}
+}

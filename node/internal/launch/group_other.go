@@ -1,8 +1,0 @@
-//go:build !linux
-
-package launch
-
-import "syscall"
-
-// killOnParentExit does nothing, because only Linux can kill a child when its parent exits.
-func killOnParentExit(*syscall.SysProcAttr) {}

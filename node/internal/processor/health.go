@@ -1,0 +1,140 @@
+package processor
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/fullnode"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/raftify/core"
+)
+
+// healthSource adapts Node to health.Source, which the health monitor polls for problems.
+type healthSource struct{ node *Node }
+
+// CheckHealth implements health.Source.
+func (s healthSource) CheckHealth(now time.Time) []api.Problem {
+	n := s.node
+	f := n.healthSnapshot()
+	problems := slices.Concat(n.detector.Detect(f, now), n.health.Problems(), n.clocks.Problems(),
+		n.backups.Problems(now), n.engine.UpgradeProblems())
+	// A volume that is mounted late hides the empty directory in which the node has started. That directory contains
+	// no chain, so do not warn against the restart that fixes the problem.
+	if f.Cluster.ConfigVersion == 0 && f.Tip == 0 {
+		problems = slices.DeleteFunc(problems, func(p api.Problem) bool { return p.Reason == api.ReasonCorrupt })
+	}
+	// Skip the key check on a node that has not joined yet. It has only block 0, whose key may not be the key that the
+	// cluster currently uses.
+	if err := n.rotation.Check(); err != nil && f.Cluster.ConfigVersion > 0 {
+		problems = append(problems, health.NewProblem(api.ReasonProcessorKey, "%v", err))
+		// report the stall even if no client is waiting
+		if errors.Is(err, keyring.ErrKeyMissing) && n.view.Load().Leading {
+			problems = append(problems,
+				health.NewProblem(api.ReasonCommitStalled, "this node is the leader but cannot sign blocks"))
+		}
+	}
+	if err := n.agent.Check(); err != nil {
+		problems = append(problems, health.NewProblem(api.ReasonClusterMismatch, "%v", err))
+	}
+	if err := n.marker.Failure(); err != nil {
+		p := health.NewProblem(api.ReasonDiskFailing, "meta_dir: %v", err)
+		p.Next = "Make meta_dir writable. Until then, a stale copy of the data directory may go undetected."
+		problems = append(problems, p)
+	}
+	for _, m := range f.Cluster.Members {
+		if m.Alive && m.ID != n.cfg.ID && f.Links[m.ID].Failure != "" && !f.Links[m.ID].Connected {
+			n.prober.TriggerProbe() // the handshake may be failing because its large packets are dropped
+		}
+		if text := n.genesisCheck.Mismatch(m.ID); text != "" && f.Links[m.ID].Connected {
+			problems = append(problems,
+				health.NewProblem(api.ReasonChainMismatch, "%s (peer address: %s)", text, m.Addr))
+		}
+	}
+	if _, found := health.FindProblem(problems,
+		api.ReasonCommitStalled, api.ReasonSyncStalled, api.ReasonNoLeader); found {
+		n.prober.TriggerProbe()
+	}
+	return problems
+}
+
+// healthSnapshot collects the state of the node's components as input for the health checks.
+func (n *Node) healthSnapshot() *health.Snapshot {
+	c, s := n.Cluster(), n.Status()
+	v := n.view.Load()
+	f := &health.Snapshot{
+		Cluster: &c, Tip: v.Tip.Height, LeaderHeight: v.LeaderHeight, LoopAge: n.raft.LoopAge(),
+		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.commitTimeouts.Load(),
+		BootstrapBlocker: n.bootstrapBlocker, NoCode: n.base.CheckAppVersion() != nil, Links: map[string]health.Link{},
+	}
+	f.WriteStall = n.store.RecentStall(time.Second)
+	f.Backlog, _ = n.finals.State().Backlog() // corruption is handled by the components that need this data
+	f.Postponed, _ = n.finals.State().Postponed()
+	election := n.raft.Status()
+	local, isMember := election.Cfg.Member(core.NodeID(n.cfg.ID))
+	f.Replaced = isMember && local.Inc != election.Inc
+	f.AwaitedVoters = n.rotation.RequiredVoterCount()
+	f.InitialMembers = n.cfg.InitialMembers()
+	if other := n.agent.UnlistedNode(); other != nil {
+		f.UnlistedNode = health.FormatMember(other.ID, other.PeerAddr)
+	}
+	if other := n.agent.RemovedBy(); other != nil {
+		f.RemovedBy = health.FormatMember(other.ID, other.PeerAddr)
+	}
+	connected := n.link.Connected()
+	for _, m := range n.raft.Members() {
+		id := string(m.ID)
+		link := health.Link{
+			Connected: slices.Contains(connected, id),
+			LargeLost: m.Alive && n.prober.LargePacketsLost(id), KeyMismatch: n.link.HasKeyMismatch(id),
+			NameUnresolved: n.link.NameUnresolved(id),
+		}
+		link.Failure, link.KeyRefused = n.link.LastDialError(id)
+		link.KeyRefused = link.KeyRefused && !n.agent.IsBehind(id, election.Cfg.Version)
+		f.Links[id] = link
+	}
+	return f
+}
+
+// Ready returns nil if this node has caught up and is in contact with a leader. It ignores problems that all nodes may
+// share, such as full disks, because a load balancer would then drop every node although reads still work.
+func (n *Node) Ready() error {
+	v := n.view.Load()
+	h := n.finals.Height()
+	problems := n.base.Monitor.Problems()
+	if p, frozen := health.DetectStuckLoop(n.raft.LoopAge(), n.detector.ElectionTimeout); frozen {
+		return errors.New(p.Text)
+	}
+	if v.Leader == "" || v.Leader == n.cfg.ID && !v.Leading {
+		if p, found := health.FindProblem(problems, api.ReasonRemoved, api.ReasonReplaced, api.ReasonNoCluster,
+			api.ReasonIsolated, api.ReasonNoMajority, api.ReasonNoLeader); found {
+			return fmt.Errorf("%s. %s", p.Text, p.Next)
+		}
+		return errors.New("no contact with a leader")
+	}
+	if err := n.checkRecovering(); err != nil {
+		return errors.New(err.Message)
+	}
+	_, leaderLacksCode := health.FindProblem(n.peerStatus.Report(v.Leader).Problems, api.ReasonCodeMissing)
+	unlinked, isUnlinked := health.FindProblem(problems, api.ReasonPeerLink)
+	stuck, isStuck := health.FindProblem(problems, api.ReasonSyncStalled)
+	switch {
+	case v.Leading:
+	case n.genesisCheck.Mismatch(v.Leader) != "":
+		return errors.New(n.genesisCheck.Mismatch(v.Leader))
+	case n.base.CheckAppVersion() != nil && !leaderLacksCode:
+		return n.base.CheckAppVersion()
+	case isUnlinked && !slices.Contains(n.link.Connected(), v.Leader):
+		return errors.New(unlinked.Text)
+	}
+	switch {
+	case v.LeaderHeight > h+fullnode.MaxReadyLag:
+		return fmt.Errorf("this node is %d blocks behind the leader", v.LeaderHeight-h)
+	case isStuck && v.LeaderHeight > h && !v.Leading:
+		return errors.New(stuck.Text)
+	}
+	return nil
+}

@@ -1,0 +1,252 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/cluster/timeline"
+	"github.com/baton-ha/baton/node/internal/consensus"
+	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/execution/mempool"
+	"github.com/baton-ha/baton/node/internal/fullnode"
+	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/submit"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/node/internal/util/pubsub"
+	"github.com/baton-ha/baton/raftify/core"
+	"github.com/baton-ha/baton/raftify/driver"
+)
+
+// Node is one processor of a chain. Create it with New, and call Run once. A process may run several nodes.
+// ARCHITECTURE.md describes the components.
+type Node struct {
+	*fullnode.Backend
+	cfg   Config
+	log   zerolog.Logger
+	start time.Time
+
+	base   *fullnode.Base
+	store  *blockstore.Store      // same as in base
+	ex     *statemachine.Executor // same as in base
+	finals *execution.FinalChain  // same as in base
+
+	raft   *driver.Node
+	loop   consensus.Loop
+	view   pubsub.Value[replication.View] // the latest state published by the owner loop
+	engine *execution.Engine
+	growth mempool.Limiter
+	submit *submit.Tracker
+	agent  *recovery.Agent
+	keys   *keyring.Ring
+
+	link      *peer.Link
+	client    *peerapi.Client   // communicates over link
+	members   *fastsync.Members // communicates over link
+	oldBlocks *fastsync.Client  // see connectedPeers
+
+	marker          *consensus.Marker
+	storedPeers     cluster.StoredPeers
+	peers           *cluster.PeerList
+	membership      *cluster.Membership
+	peerStatus      *cluster.StatusPoller
+	clocks          *cluster.ClockMonitor
+	health          *cluster.Health
+	latency         cluster.LatencyMonitor
+	failures        *cluster.FailureDetector
+	genesisCheck    *cluster.GenesisChecker
+	upgrades        *cluster.UpgradeCoordinator
+	upgradeProposer *cluster.UpgradeProposer
+	rotation        *cluster.KeyRotation
+	backups         *cluster.BackupTracker
+	backupKey       atomic.Pointer[string] // see SetBackupRecipient
+
+	detector           health.Detector // used by the health monitor
+	prober             *cluster.Prober
+	journal            *timeline.Journal
+	recorder           *timeline.Recorder
+	bootstrapBlocker   string        // see Config.bootstrapBlocker
+	bootstrapPermitted atomic.Bool   // whether the node has a usable permission to bootstrap
+	commitTimeouts     atomic.Uint64 // how often this node stepped down because a commit timed out
+	stopping           atomic.Bool
+
+	syncLog      syncLog      // owner loop only
+	slowBlockLog slowBlockLog // owner loop only
+	// transferTerm is the term that the latest leadership transfer to this node would start. Only the owner loop uses
+	// it.
+	transferTerm   core.Term
+	upgradeWatcher upgradeWatcher
+	metrics        *metrics
+	reloadMu       sync.Mutex    // serializes config changes
+	workerDone     chan struct{} // closed when the application's Worker has returned
+}
+
+// New opens the data directory, repairs any corrupt data that is needed for startup, restores the latest state and
+// creates all components. Its errors include blockstore.ErrInUse, *blockstore.CorruptionError,
+// execution.ErrWrongChain, execution.ErrWrongKey, driver.ErrStaleDir and recovery.ErrHalted.
+func New(cfg Config) (*Node, error) {
+	cfg.addSelfToPeers()
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	if cfg.Genesis == nil || cfg.ProcessorKey == nil {
+		return nil, errors.New("config must set both Genesis and ProcessorKey")
+	}
+	cfg.applyMachine()
+	files, err := cfg.applyFDLimit()
+	if err != nil {
+		return nil, err
+	}
+	n := &Node{cfg: cfg, log: cfg.Logger, start: time.Now(), workerDone: make(chan struct{})}
+	if n.keys, err = keyring.Open(cfg.KeyRing()); err != nil {
+		return nil, err
+	}
+	if n.storedPeers, err = cfg.PeersFile().Read(); err != nil {
+		return nil, err
+	}
+	if n.base, err = fullnode.Open(&n.cfg.Config, files); err != nil {
+		return nil, err
+	}
+	if err := n.initComponents(); err != nil {
+		if n.link != nil {
+			_ = n.link.Close()
+		}
+		_ = n.base.Store.Close()
+		return nil, err
+	}
+	return n, nil
+}
+
+// Run runs the node until ctx is canceled. It then transfers leadership, closes all components and returns nil.
+//
+// Run returns an error if the node had to stop by itself. A failed write is neither acknowledged nor retried (PROTOCOL
+// R24). If Run or New returns recovery.ErrHalted, the caller should run a recovery.HaltedNode and then create a new
+// Node.
+//
+// Run returns [fullnode.ErrKilled] after Kill. If the stored state becomes unreadable, the node transfers leadership
+// and Run returns [execution.ErrStateCorrupt]; the next call to New then rebuilds the state (PROTOCOL R25).
+func (n *Node) Run(ctx context.Context) error {
+	n.loop.Start()
+	if at, report := n.agent.LastRecovery(); !at.IsZero() {
+		n.recorder.RecordRecovery(at, report)
+	}
+	if !n.cfg.LastCrash.Time.IsZero() {
+		n.recorder.RecordCrash(n.cfg.LastCrash)
+	}
+	n.recorder.RecordStart(n.cfg.Version)
+	n.base.Go(func(ctx context.Context) { n.journal.Run(ctx, n.log) })
+	n.base.Go(func(context.Context) { n.marker.Run(n.raft) })
+	n.base.Go(func(ctx context.Context) { n.peers.Persist(ctx, n.cfg.PeersFile()) })
+	n.base.StartTasks(ctx)
+	n.base.Go(n.engine.Run, n.submit.Run, n.peerStatus.Run, n.health.Run, n.genesisCheck.Run, n.upgrades.Run,
+		n.upgradeProposer.Run, n.rotation.Run, n.watchSplitBrain, n.recorder.Run, n.prober.Run,
+		n.watchBootstrapPermission, n.latency.Run)
+	go func() { //nolint:contextcheck // the work ends with the parts, after the transfer of the leadership
+		defer close(n.workerDone)
+		n.newWorker().run(n.base.Context())
+	}()
+	//nolint:contextcheck // it runs until Close, not until ctx ends: the leadership is transferred first
+	err := n.raft.Start()
+	n.link.Start() // after the election, so that its first connections are not turned away
+	if err != nil {
+		err = fmt.Errorf("election: %w", err)
+	} else {
+		err = n.base.Run(ctx)
+	}
+	n.stopping.Store(true)
+	if !errors.Is(err, fullnode.ErrKilled) {
+		n.recorder.RecordStop(err)
+	}
+	graceful := err == nil || errors.Is(err, execution.ErrStateCorrupt)
+	intact := errors.Is(err, driver.ErrStaleDir) || errors.Is(err, fullnode.ErrKilled) ||
+		errors.Is(err, recovery.ErrHalted) || errors.Is(err, recovery.ErrForeignImport)
+	err = errors.Join(err, n.shutdown(context.WithoutCancel(ctx), graceful))
+	if graceful || intact { // otherwise the store itself may have failed
+		err = errors.Join(err, n.store.Close())
+	}
+	return err
+}
+
+// shutdown stops the components, starting with those that face clients. If graceful is set, it first transfers
+// leadership. That step is skipped after a failure.
+func (n *Node) shutdown(ctx context.Context, graceful bool) error {
+	if graceful {
+		n.transferLeadership(ctx)
+	}
+	drain, cancel := context.WithTimeout(ctx, fullnode.DrainTimeout)
+	defer cancel()
+	if graceful {
+		n.health.RefuseLeadership(drain)
+	}
+
+	// Respond to waiting clients before closing the API.
+	n.base.Events.Close()
+	n.submit.Stop()
+	err := n.base.Drain(drain)
+
+	// The components stop when their context is canceled. None of them waits for the owner loop.
+	err = errors.Join(err, n.base.Stop(n.raft, n.base.Sync, n.link, n.submit))
+	n.awaitWorker()
+	n.members.Close()
+	return err
+}
+
+// transferLeadership hands leadership to the most suitable other voter if this node is the leader. A transfer normally
+// takes milliseconds, so it gives up after a few election timeouts.
+func (n *Node) transferLeadership(ctx context.Context) {
+	if v := n.view.Load(); !v.Leading || v.Members < 2 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*n.cfg.Election.Timeout.Std())
+	defer cancel()
+	if err := n.raft.Transfer(ctx, ""); err != nil {
+		n.log.Warn().Err(err).Msg("failed to transfer leadership before shutdown")
+	}
+}
+
+// Close closes a node that was never run.
+func (n *Node) Close() error {
+	return errors.Join(n.base.Stop(n.submit, n.raft, n.base.Sync, n.link), n.store.Close())
+}
+
+// ExitNotice returns a message, signed with the node key, that tells the other nodes that this process has exited
+// (PROTOCOL R23a). After the supervisor has seen the process exit, it sends the message to each of NoticeTargets.
+// Until then the message must be kept secret.
+func (n *Node) ExitNotice() []byte {
+	return driver.SignExitNotice(n.cfg.NodeKey, n.raft.ExitNotice())
+}
+
+// NoticeSource returns the address from which the supervisor should send the exit notice, which is the address of the
+// peer port. It may look up a host name, and returns the zero value if that fails.
+func (n *Node) NoticeSource(ctx context.Context) netip.Addr {
+	return n.cfg.Machines.ListenIP(ctx, n.cfg.PeerLink().Listen)
+}
+
+// NoticeTargets returns the addresses (host:port) of all other known nodes.
+func (n *Node) NoticeTargets() []string {
+	var out []string
+	for _, m := range n.raft.Members() {
+		if !m.Self && m.Addr != "" {
+			out = append(out, n.raft.Addr(m.ID))
+		}
+	}
+	return out
+}
+
+// CheckLoop waits until the owner loop has processed at least one more input, and returns an error if ctx is canceled
+// first. A supervisor can use it to distinguish a busy node from a stuck node.
+func (n *Node) CheckLoop(ctx context.Context) error { return n.raft.AwaitLoop(ctx) }

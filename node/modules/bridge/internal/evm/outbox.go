@@ -1,0 +1,348 @@
+package evm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/big"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/ethwire"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+)
+
+var (
+	// ErrEarlierRun is returned while the key has pending transactions that this client did not send, usually from
+	// before a restart. They may include the same payment, and sending it twice would waste gas, so the caller should
+	// retry later.
+	ErrEarlierRun = errors.New("waiting for pending transactions from an earlier run to be mined")
+	// ErrNonceUsed is returned when a transaction's nonce has been mined since the client last fetched its nonces. The
+	// caller should retry.
+	ErrNonceUsed = errors.New("nonce already used by a mined transaction")
+	// ErrFeeTooHigh is returned when a transaction needs a higher fee than [Config.MaxFeeGwei].
+	ErrFeeTooHigh = errors.New("the fee on the external chain is above max_fee_gwei")
+)
+
+const (
+	gwei   = 1_000_000_000
+	maxGas = 1 << 24 // gas limit per transaction (EIP-7825)
+
+	// refreshInterval is how long the client caches nonces and fees.
+	refreshInterval = 500 * time.Millisecond
+)
+
+var (
+	errNoKey       = errors.New("cannot send transactions: no key configured")
+	errUnderpriced = errors.New("the fee is too low to replace a transaction")
+)
+
+// txPurpose identifies the purpose of a transaction, so that a repeated call does not send it twice.
+type txPurpose struct {
+	payout ledger.PayoutID // for a payment
+	call   uint64          // for any other transaction, counted from 1
+}
+
+// transaction is an outgoing transaction that, as far as the client knows, has not been mined yet.
+type transaction struct {
+	task     txPurpose
+	tx       ethwire.Tx
+	hash     ethwire.Hash
+	accepted bool      // a provider has accepted it
+	sent     time.Time // when it was last sent
+}
+
+// outbox tracks the transactions in flight by nonce. A nonce stays assigned to its transaction until it is mined,
+// because a gap in the nonces would block all later transactions.
+type outbox struct {
+	refreshMu chan struct{} // semaphore held while fetching nonces and fees
+
+	mu        sync.Mutex
+	inFlight  map[uint64]*transaction
+	refreshed time.Time
+	surprises int       // how often a seemingly free nonce turned out to be used
+	mined     uint64    // next nonce, counting mined transactions only
+	pending   uint64    // next nonce, also counting the provider's pending transactions
+	unknown   time.Time // since when an unknown transaction has held the next nonce, or zero
+	tip, fee  uint64    // for new transactions, in wei
+}
+
+// sendOrResend sends a new transaction for task t or, if one is already in flight, resends it when necessary. It does
+// not wait for the transaction to be mined.
+func (c *Client) sendOrResend(
+	ctx context.Context, t txPurpose, to *ethsig.Address, value *big.Int, data []byte,
+) (ethwire.Hash, error) {
+	if c.config.Key == nil {
+		return ethwire.Hash{}, errNoKey
+	}
+	if err := c.refreshNoncesAndFees(ctx); err != nil {
+		return ethwire.Hash{}, err
+	}
+	if hash, found, err := c.resendStalled(ctx, t); found {
+		return hash, err
+	}
+	gas, err := c.estimateGas(ctx, to, value, data)
+	if err != nil {
+		return ethwire.Hash{}, err
+	}
+	sent, err := c.outbox.add(t, ethwire.Tx{ChainID: c.config.ChainID, Gas: gas, To: to, Value: value, Data: data},
+		c.config.ResendAfter)
+	if err != nil {
+		return ethwire.Hash{}, err
+	}
+	return c.send(ctx, sent)
+}
+
+// add registers tx under the lowest free nonce. If a concurrent call has already added a transaction for this task,
+// add returns that transaction instead.
+func (o *outbox) add(t txPurpose, tx ethwire.Tx, resendAfter time.Duration) (*transaction, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if sent := o.find(t); sent != nil {
+		return sent, nil
+	}
+	nonce := o.mined
+	for o.inFlight[nonce] != nil {
+		nonce++
+	}
+	now := time.Now()
+	if nonce >= o.pending {
+		o.unknown = time.Time{}
+	} else if o.unknown.IsZero() {
+		o.unknown = now
+	}
+	if !o.unknown.IsZero() && now.Sub(o.unknown) < resendAfter {
+		return nil, ErrEarlierRun
+	}
+	tx.Nonce = nonce
+	tx.Tip = o.tip
+	tx.MaxFee = o.fee
+	o.inFlight[nonce] = &transaction{task: t, tx: tx}
+	return o.inFlight[nonce], nil
+}
+
+func (o *outbox) find(t txPurpose) *transaction {
+	for _, sent := range o.inFlight {
+		if sent.task == t {
+			return sent
+		}
+	}
+	return nil
+}
+
+// refreshNoncesAndFees fetches the current nonces and fees, unless the cached values are younger than refreshInterval.
+func (c *Client) refreshNoncesAndFees(ctx context.Context) error {
+	o := &c.outbox
+	select {
+	case o.refreshMu <- struct{}{}:
+		defer func() { <-o.refreshMu }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	o.mu.Lock()
+	known, surprises := time.Since(o.refreshed) < refreshInterval, o.surprises
+	o.mu.Unlock()
+	if known {
+		return nil
+	}
+	return c.tryProviders(ctx, func(p *provider) error {
+		var mined, pending, tip ethwire.Quantity
+		sender := c.config.Key.Address()
+		if err := p.call(ctx, &mined, "eth_getTransactionCount", sender, latest); err != nil {
+			return err
+		}
+		if err := p.call(ctx, &pending, "eth_getTransactionCount", sender, "pending"); err != nil {
+			return err
+		}
+		if err := p.call(ctx, &tip, "eth_maxPriorityFeePerGas"); err != nil {
+			return err
+		}
+		b, err := p.block(ctx, latest)
+		if err != nil {
+			return err
+		}
+		highest := c.config.MaxFeeGwei * gwei
+		if uint64(tip) > highest || uint64(b.BaseFee) > highest-uint64(tip) {
+			return ErrFeeTooHigh
+		}
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.mined, o.pending = uint64(mined), uint64(pending)
+		// Cache the result only if no nonce conflict occurred during the request. Otherwise it may already be stale.
+		if o.surprises == surprises {
+			o.refreshed = time.Now()
+		}
+		o.tip = uint64(tip)
+		o.fee = min(2*uint64(b.BaseFee)+o.tip, highest) // the base fee can double within 6 blocks
+		maps.DeleteFunc(o.inFlight, func(nonce uint64, _ *transaction) bool { return nonce < o.mined })
+		return nil
+	})
+}
+
+// resendStalled resends two transactions if necessary: the oldest one in flight, which blocks all the others, and the
+// one for task t. It returns the hash of the task's transaction, or false if the task has none.
+func (c *Client) resendStalled(ctx context.Context, t txPurpose) (ethwire.Hash, bool, error) {
+	o := &c.outbox
+	o.mu.Lock()
+	oldest, local := o.inFlight[o.mined], o.find(t)
+	o.mu.Unlock()
+	if oldest != nil && oldest != local {
+		_, _ = c.resend(ctx, oldest) // the callers for that task will see the error
+	}
+	if local == nil {
+		return ethwire.Hash{}, false, nil
+	}
+	hash, err := c.resend(ctx, local)
+	return hash, true, err
+}
+
+// resend resends t, with a higher fee if a provider had already accepted it. It does nothing if t was sent recently
+// and may still be mined unchanged.
+func (c *Client) resend(ctx context.Context, t *transaction) (ethwire.Hash, error) {
+	o := &c.outbox
+	o.mu.Lock()
+	wait := refreshInterval
+	if t.accepted {
+		wait = c.config.ResendAfter
+	}
+	if time.Since(t.sent) < wait {
+		defer o.mu.Unlock()
+		return t.hash, nil
+	}
+	// A gap means that a provider reported a wrong nonce. Drop the transaction, so that the next call assigns a new
+	// nonce.
+	if o.hasNonceGap(t.tx.Nonce) {
+		delete(o.inFlight, t.tx.Nonce)
+		defer o.mu.Unlock()
+		return t.hash, nil
+	}
+	t.sent = time.Now() // keeps concurrent calls from resending it too
+	t.tx.Tip, t.tx.MaxFee = max(t.tx.Tip, o.tip), max(t.tx.MaxFee, o.fee)
+	if t.accepted {
+		c.preferProvider(int(c.first.Load()) + 1) // switch providers, in case this one reports wrong fees
+		// If the fee is already at the cap, resend the transaction unchanged, because the providers may have dropped
+		// it.
+		_ = t.raiseFee(c.config.MaxFeeGwei * gwei)
+	}
+	o.mu.Unlock()
+	return c.send(ctx, t)
+}
+
+// hasNonceGap reports whether some lower nonce has no transaction, either in the outbox or at the providers.
+func (o *outbox) hasNonceGap(nonce uint64) bool {
+	for n := max(o.mined, o.pending); n < nonce; n++ {
+		if o.inFlight[n] == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// raiseFee raises the fee by 12.5%, because Ethereum nodes replace a pending transaction only if the new one pays at
+// least 10% more. It returns [ErrFeeTooHigh] if the result would exceed highest.
+func (t *transaction) raiseFee(highest uint64) error {
+	fee := t.tx.MaxFee + t.tx.MaxFee/8 + 1
+	if fee > highest {
+		return ErrFeeTooHigh
+	}
+	t.tx.MaxFee, t.tx.Tip = fee, min(fee, t.tx.Tip+t.tx.Tip/8+1)
+	return nil
+}
+
+// send signs the transaction and submits it to the providers. An unknown pending transaction may hold the same nonce,
+// so send raises the fee until a provider accepts the replacement or the fee cap is reached.
+func (c *Client) send(ctx context.Context, t *transaction) (ethwire.Hash, error) {
+	o := &c.outbox
+	for {
+		o.mu.Lock()
+		tx, again := t.tx, t.accepted
+		t.sent = time.Now()
+		o.mu.Unlock()
+
+		raw, hash := tx.Sign(c.config.Key)
+		err := c.sendRaw(ctx, raw, again)
+
+		o.mu.Lock()
+		t.hash = hash
+		switch {
+		case err == nil:
+			t.accepted = true
+		case errors.Is(err, ErrNonceUsed):
+			delete(o.inFlight, tx.Nonce)
+			o.refreshed = time.Time{}
+			o.surprises++
+		case errors.Is(err, errUnderpriced):
+			if err = t.raiseFee(c.config.MaxFeeGwei * gwei); err == nil {
+				o.mu.Unlock()
+				continue
+			}
+		}
+		o.mu.Unlock()
+		return hash, err
+	}
+}
+
+// sendRaw submits a signed transaction to one provider or, if again is set, to all of them, because the first provider
+// may not have propagated it.
+func (c *Client) sendRaw(ctx context.Context, raw []byte, again bool) error {
+	send := func(p *provider) error {
+		var hash ethwire.Hash
+		err := p.call(ctx, &hash, "eth_sendRawTransaction", ethwire.Data(raw))
+		return classifySendError(err)
+	}
+	if !again {
+		return c.tryProviders(ctx, send)
+	}
+	var problems []error
+	for _, p := range c.providers {
+		if err := send(p); err != nil {
+			problems = append(problems, err)
+		}
+	}
+	if len(problems) < len(c.providers) {
+		return nil
+	}
+	return errors.Join(problems...)
+}
+
+// classifySendError maps the error messages of common Ethereum node implementations to our sentinel errors. A
+// transaction that the node already knows counts as a success.
+func classifySendError(err error) error {
+	var resp *rpcError
+	if !errors.As(err, &resp) {
+		return err
+	}
+	has := func(texts ...string) bool {
+		return slices.ContainsFunc(texts, func(s string) bool {
+			return strings.Contains(strings.ToLower(resp.Message), s)
+		})
+	}
+	switch {
+	case has("already known", "known transaction", "already imported", "already exists"):
+		return nil
+	case has("nonce too low", "oldnonce", "old nonce"):
+		return fmt.Errorf("%w: %w", ErrNonceUsed, err)
+	case has("underpriced", "replacementnotallowed", "fee too low to replace", "gas price too low to replace"):
+		return fmt.Errorf("%w: %w", errUnderpriced, err)
+	}
+	return err
+}
+
+// estimateGas returns a gas limit for a transaction, with a 10% margin. It returns a [RevertError] if the transaction
+// would revert.
+func (c *Client) estimateGas(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (uint64, error) {
+	call := map[string]any{"from": c.config.Key.Address(), "data": ethwire.Data(data)}
+	if to != nil {
+		call["to"] = to
+	}
+	if value != nil {
+		call["value"] = "0x" + value.Text(16)
+	}
+	var gas ethwire.Quantity
+	err := c.tryProviders(ctx, func(p *provider) error { return p.call(ctx, &gas, "eth_estimateGas", call) })
+	return min(uint64(gas)+uint64(gas)/10, maxGas), err
+}

@@ -1,0 +1,85 @@
+package roles
+
+import (
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+)
+
+// named returns the positive values of a metric, keyed by listener.
+func (w *testEnv) named(metric string) map[string]float64 {
+	w.Helper()
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(New(Config{Chain: w, Links: []Link{*w.role("listener", w.user).link}, Logger: zerolog.Nop()}))
+	families, err := registry.Gather()
+	if err != nil {
+		w.Fatal(err)
+	}
+	values := map[string]float64{}
+	for _, f := range families {
+		for _, m := range f.GetMetric() {
+			if v := m.GetGauge().GetValue(); f.GetName() == metric && v > 0 {
+				values[m.GetLabel()[1].GetValue()] = v
+			}
+		}
+	}
+	return values
+}
+
+func TestLyingListenerIsNamed(t *testing.T) {
+	w := newEnv(t)
+	w.mine()
+	w.settle()
+	liar := w.listeners[0].Address().String()
+	lie := ledger.Event{
+		ID: 2, At: 1, Kind: ledger.KindDeposit, Account: chain.PublicKey{9}, Amount: chain.NewAmount(5),
+	}
+	w.must(w.listeners[0], ledger.AttestMessage{Bridge: testBridge, Events: []ledger.Event{lie}})
+	if got := w.named("baton_bridge_listener_ahead"); len(got) != 1 || got[liar] != 1 {
+		t.Errorf("ahead: %v", got)
+	}
+	w.deposit(ethsig.Address{}, 100)
+	for _, k := range w.listeners[1:] {
+		w.try(w.role("listener", k))
+	}
+	if got := w.named("baton_bridge_listener_outvoted"); len(got) != 1 || got[liar] != 2 {
+		t.Errorf("outvoted: %v", got)
+	}
+	if got := w.named("baton_bridge_listener_ahead"); len(got) != 0 {
+		t.Errorf("ahead after the event: %v", got)
+	}
+}
+
+// A balance of 0 would raise the alert for low gas while the provider is merely unreachable.
+func TestUnknownBalanceIsNotExported(t *testing.T) {
+	w := newEnv(t)
+	roles := New(Config{
+		Chain: w, Links: []Link{*w.role("listener", w.user).link}, Submitter: &ethsig.Address{1}, Logger: zerolog.Nop(),
+	})
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(roles)
+	exported := func() bool {
+		families, err := registry.Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range families {
+			if f.GetName() == "baton_submitter_balance_gwei" {
+				return true
+			}
+		}
+		return false
+	}
+	if exported() {
+		t.Error("the balance is exported before it has been read")
+	}
+	roles.loops[0].step.(*submitter).balance.Store(new(uint64(0)))
+	if !exported() {
+		t.Error("a balance of 0 is not exported")
+	}
+}

@@ -1,0 +1,149 @@
+package load
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/test/internal/aged"
+)
+
+// Workload selects the messages that clients send. With the zero value, each funded account always transfers 1 to the
+// same few funded accounts.
+type Workload struct {
+	// AgedAccounts, if positive, sends each transfer to a random account among the first AgedAccounts of package aged.
+	AgedAccounts int `json:"aged_accounts"`
+	// Shop replaces each transfer with the purchase of one unit from the cheapest offer. See [StockShop].
+	Shop bool `json:"shop"`
+	// Keys selects the idempotency keys of the transactions.
+	Keys Keys `json:"keys"`
+}
+
+// Keys is a way of choosing idempotency keys. The zero value is [NoKeys].
+type Keys string
+
+// The ways of choosing idempotency keys.
+const (
+	// NoKeys sends transactions without idempotency keys.
+	NoKeys Keys = ""
+	// OrderedKeys gives each account increasing keys, such as order numbers.
+	OrderedKeys Keys = "ordered"
+	// RandomKeys uses random keys of the same length, such as UUIDs.
+	RandomKeys Keys = "random"
+)
+
+// key returns the idempotency key for an account's transaction with the given nonce, or "" for none.
+func (k Keys) key(nonce uint64) string {
+	switch k {
+	case OrderedKeys:
+		return fmt.Sprintf("%032d", nonce)
+	case RandomKeys:
+		// A transaction that is signed again must stay the same, so derive the key from the nonce.
+		return fmt.Sprintf("%.16x", sha256.Sum256(binary.BigEndian.AppendUint64(nil, nonce)))
+	case NoKeys:
+	}
+	return ""
+}
+
+const (
+	// ShopAsset is the asset that the shop's clients buy.
+	ShopAsset = "gold"
+	// ShopSeller is the number of the account that offers ShopAsset. It is not one of the clients' accounts.
+	ShopSeller = Accounts
+	// ShopStock is the number of units that ShopSeller must own.
+	ShopStock = shopOffers * unitsPerOffer
+
+	shopOffers    = 4096
+	unitsPerOffer = 10_000
+	unitPrice     = 100
+)
+
+// message returns the k-th message in a transaction from the given account. keys are the keys of all funded accounts.
+func (w *Window) message(keys []ed25519.PrivateKey, account int, nonce uint64, k int) []byte {
+	switch {
+	case w.Shop:
+		return fmt.Appendf(nil, `{"type":"buy","asset":%q,"count":1,"limit":%d}`, ShopAsset, unitPrice)
+	case w.AgedAccounts > 0:
+		to := aged.Account(w.agedRecipient(account, nonce, k))
+		return transferMessage(to[:], 1)
+	}
+	return transferMessage(public(keys[w.recipient(account, k)]), 1)
+}
+
+func (w *Window) recipient(account, k int) int { return (account*w.Transfers + k + 1) % Accounts }
+
+// agedRecipient returns the number of a pseudorandom account. The choice is repeatable, so that every system receives
+// the same transfers and the recipients' balances can be checked.
+func (w *Window) agedRecipient(account int, nonce uint64, k int) int {
+	seed := (nonce*Accounts+uint64(account))*chain.MaxMessages + uint64(k)
+	return int(rand.NewPCG(seed, seed).Uint64() % uint64(w.AgedAccounts))
+}
+
+// AddCredits applies an account's transactions with the nonces first to end-1 to the balances of some aged accounts,
+// which are indexed by number. It ignores the transfers to other accounts.
+func (w *Window) AddCredits(balances map[int]int64, account int, first, end uint64) {
+	if w.AgedAccounts == 0 {
+		return
+	}
+	for nonce := first; nonce < end; nonce++ {
+		for k := range w.Transfers {
+			to := w.agedRecipient(account, nonce, k)
+			if _, ok := balances[to]; ok {
+				balances[to]++
+			}
+		}
+	}
+}
+
+// AddChanges adds the effect of txs transactions from one account to the changes in the funded accounts' native
+// balances.
+func (w *Window) AddChanges(changes *[Accounts]int64, account int, txs int64) {
+	for k := range w.Transfers {
+		switch {
+		case w.Shop:
+			changes[account] -= txs * unitPrice
+		case w.AgedAccounts > 0:
+			changes[account] -= txs
+		default:
+			changes[account] -= txs
+			changes[w.recipient(account, k)] += txs
+		}
+	}
+}
+
+// StockShop makes [ShopSeller] offer its stock on a new chain, through the node at addr.
+func StockShop(ctx context.Context, chainID, addr string) error {
+	offer := fmt.Appendf(nil, `{"type":"offer","asset":%q,"count":%d,"price":%d}`, ShopAsset, unitsPerOffer, unitPrice)
+	return sendAll(ctx, chainID, addr, Key(ShopSeller), 0, slices.Repeat([][]byte{offer}, shopOffers))
+}
+
+// Fund transfers amount to each of the clients' accounts, through the node at addr. nonce is the next nonce of the
+// account from.
+func Fund(ctx context.Context, chainID, addr string, from ed25519.PrivateKey, nonce, amount uint64) error {
+	var messages [][]byte
+	for i := range Accounts {
+		messages = append(messages, transferMessage(public(Key(i)), amount))
+	}
+	return sendAll(ctx, chainID, addr, from, nonce, messages)
+}
+
+// sendAll sends messages in as few transactions as possible, and waits until they are final.
+func sendAll(ctx context.Context, chainID, addr string, key ed25519.PrivateKey, nonce uint64, messages [][]byte) error {
+	c, err := dial(addr)
+	if err != nil {
+		return err
+	}
+	p := &Probe{chainID: chainID, key: key, nonce: nonce, conn: c}
+	defer p.Close()
+	for chunk := range slices.Chunk(messages, chain.MaxMessages) {
+		if _, err := p.send(ctx, chunk...); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,124 @@
+// Package doctest checks the links, names and commands in all of the repository's documents. The commands in the
+// operator guides need several machines, so node/test/lab tests those instead.
+package doctest
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// repository is the repository root. All other paths are relative to it.
+const repository = "../../../.."
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(path.Join(repository, file))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// findAll returns the matches of a pattern in a file. It fails the test if there are none.
+func findAll(t *testing.T, file, pattern string) [][]string {
+	t.Helper()
+	matches := regexp.MustCompile(pattern).FindAllStringSubmatch(read(t, file), -1)
+	if len(matches) == 0 {
+		t.Fatalf("%s has nothing like %s", file, pattern)
+	}
+	return matches
+}
+
+// files returns the files below a directory whose names end with suffix, except in generated directories.
+func files(t *testing.T, directory, suffix string) (out []string) {
+	t.Helper()
+	generated := []string{".git", "bin", "dist", "chaos-report", "node_modules", "testdata"}
+	err := fs.WalkDir(os.DirFS(repository), directory, func(file string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && file != directory && slices.Contains(generated, d.Name()):
+			return fs.SkipDir
+		case strings.HasSuffix(file, suffix):
+			out = append(out, file)
+		}
+		return nil
+	})
+	if err != nil || len(out) == 0 {
+		t.Fatalf("%d files *%s in %s: %v", len(out), suffix, directory, err)
+	}
+	return out
+}
+
+// Every link within the repository must point to an existing file, and its anchor, if any, to an existing heading.
+func TestLinks(t *testing.T) {
+	link := regexp.MustCompile(`\]\(([^():#"\s]*)(?:#([^)]+))?\)`) // no quotes, to skip code like NewMap[K, V]("name")
+	punctuation := regexp.MustCompile(`[^\w -]`)
+	for _, file := range files(t, ".", ".md") {
+		for _, m := range link.FindAllStringSubmatch(read(t, file), -1) {
+			target := file
+			if m[1] != "" {
+				target = path.Join(path.Dir(file), m[1])
+			}
+			isAnchor := func(heading []string) bool {
+				words := punctuation.ReplaceAllString(strings.ToLower(heading[1]), "")
+				return strings.ReplaceAll(words, " ", "-") == m[2]
+			}
+			if _, err := os.Stat(path.Join(repository, target)); err != nil {
+				t.Errorf("%s: %v", file, err)
+			} else if m[2] != "" && !slices.ContainsFunc(findAll(t, target, `(?m)^#+ (.*)`), isAnchor) {
+				t.Errorf("%s: %s has no heading %s", file, target, m[2])
+			}
+		}
+	}
+}
+
+// Every test and make target that a document mentions must exist.
+func TestNamesExist(t *testing.T) {
+	var tests strings.Builder
+	for _, file := range files(t, ".", "_test.go") {
+		for line := range strings.Lines(read(t, file)) {
+			if strings.Contains(line, "func Test") {
+				tests.WriteString(line)
+			}
+		}
+	}
+	makefile := read(t, "Makefile")
+	name := regexp.MustCompile("`(?:(Test\\w+)[`/]|make\\s([a-z0-9\\s-]+))")
+	for _, file := range files(t, ".", ".md") {
+		for _, m := range name.FindAllStringSubmatch(read(t, file), -1) {
+			if m[1] != "" && !strings.Contains(tests.String(), "func "+m[1]+"(") {
+				t.Errorf("%s: there is no test %s", file, m[1])
+			}
+			for target := range strings.FieldsSeq(m[2]) {
+				if !strings.Contains(makefile, "\n"+target+":") {
+					t.Errorf("%s: make has no target %s", file, target)
+				}
+			}
+		}
+	}
+}
+
+// Every schedule that a document mentions must exist, and must have a mutant if it is cited as a mutation test. Names
+// are matched as prefixes of file names.
+func TestSchedulesExist(t *testing.T) {
+	schedules := files(t, "raftify/raftifytest/testdata/schedules", ".txt")
+	schedules = append(schedules, files(t, "node/test/sim/protocol/testdata/schedules", ".txt")...)
+	name := regexp.MustCompile("`TestSchedules(_Mutation)?/(\\w+)`")
+	for _, file := range files(t, ".", ".md") {
+		for _, m := range name.FindAllStringSubmatch(read(t, file), -1) {
+			if !slices.ContainsFunc(schedules, func(schedule string) bool {
+				return strings.HasPrefix(filepath.Base(schedule), m[2]) &&
+					(m[1] == "" || strings.Contains(read(t, schedule), "\nwithout "))
+			}) {
+				t.Errorf("%s: there is no test %s", file, m[0])
+			}
+		}
+	}
+}

@@ -1,0 +1,3 @@
+module github.com/baton-ha/baton/node/test/lab
+
+go 1.26.0

@@ -1,0 +1,75 @@
+#!/usr/bin/env bash
+# Installs the programs that a group of tests needs. Usage: scripts/ci/setup.sh GROUP...
+#
+# Installing requires root and apt-get. Without them, the script only lists the missing packages, and the tests that
+# need them are skipped (or fail, with CI=true). Programs that are already installed are left alone.
+set -euo pipefail
+missing=()
+quint=false
+
+# need PROGRAM [PACKAGE]
+need() { command -v "$1" >/dev/null || missing+=("${2:-$1}"); }
+
+# Debian keeps the server's programs out of PATH.
+need_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || missing+=(postgresql); }
+
+for group; do
+	case $group in
+	race) # the race detector needs cgo
+		cc=$("${GO:-go}" env CC)
+		command -v "${cc%% *}" >/dev/null || missing+=(gcc libc6-dev)
+		;;
+	tools) # for testing the load balancers, alerts, systemd units, index, fsyncs and documented commands
+		for program in curl haproxy jq openssl prometheus python3 sqlite3 strace; do need $program; done
+		need ip iproute2
+		need nft nftables
+		need nginx nginx-light
+		need psql postgresql-client
+		need systemd-analyze systemd
+		need_postgres
+		;;
+	lab)
+		need mmdebstrap
+		need mkfs.ext4 e2fsprogs
+		need mkfs.xfs xfsprogs
+		need python3
+		need ssh-keygen openssh-client
+		[[ -e /usr/share/keyrings/debian-archive-keyring.gpg ]] || missing+=(debian-archive-keyring)
+		need ip iproute2
+		;;
+	ansible) need ansible-playbook ansible-core && need ansible-lint ;;
+	postgres) need_postgres ;;
+	qemu) need qemu-aarch64 qemu-user ;; # unlike qemu-user-static, it registers nothing in binfmt_misc
+	strace) need strace ;;
+	systemd) need systemd-analyze systemd ;;
+	npm)
+		need node nodejs
+		need npm
+		;;
+	proof)
+		need node nodejs
+		for program in npm z3 cvc5; do need $program; done
+		quint=true
+		;;
+	*)
+		echo "setup: unknown group $group" >&2
+		exit 1
+		;;
+	esac
+done
+
+if ((${#missing[@]} > 0)) && [[ $(id -u) == 0 ]] && command -v apt-get >/dev/null; then
+	apt-get update -qq
+	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}"
+elif ((${#missing[@]} > 0)); then
+	echo "setup: some tests need these packages: ${missing[*]}" >&2
+fi
+
+# Quint is installed inside the repository, which needs no root. A copy of the lock file records what is installed.
+if $quint && command -v npm >/dev/null; then
+	cd "$(dirname "$0")/../../raftify/proof"
+	if ! cmp -s package-lock.json node_modules/.installed; then
+		npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
+		cp package-lock.json node_modules/.installed
+	fi
+fi

@@ -1,3 +1,0 @@
-module github.com/baton-ha/baton/scripts/lab
-
-go 1.26.0
