@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/node/cli/terminal"
-	"github.com/baton-ha/baton/node/internal/util/progress"
+	"github.com/baton-ha/baton/node/internal/pkg/progress"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 

@@ -26,8 +26,8 @@ import (
 	"github.com/baton-ha/baton/node/cli/internal/operator"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
 	"github.com/baton-ha/baton/node/internal/backup"
+	"github.com/baton-ha/baton/node/internal/pkg/progress"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
-	"github.com/baton-ha/baton/node/internal/util/progress"
 )
 
 // storeFlags select a backup store, or a prefix within it, and the backup key.

@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
+	"github.com/baton-ha/baton/node/internal/pkg/gctune"
 	"github.com/baton-ha/baton/node/internal/recovery"
-	"github.com/baton-ha/baton/node/internal/util/gctune"
 )
 
 func newBackupVerifyCmd(p *cmdutil.Program) *cobra.Command {

@@ -26,10 +26,10 @@ import (
 	"github.com/baton-ha/baton/node/cli/internal/operator"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/server/admintest"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 var testStatus = api.Status{

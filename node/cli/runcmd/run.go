@@ -31,8 +31,8 @@ import (
 	"github.com/baton-ha/baton/node/cli/terminal/logqueue"
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/pkg/gctune"
 	"github.com/baton-ha/baton/node/internal/recovery"
-	"github.com/baton-ha/baton/node/internal/util/gctune"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 

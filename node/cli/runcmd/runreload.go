@@ -11,8 +11,8 @@ import (
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/internal/reload"
 	"github.com/baton-ha/baton/node/cli/internal/supervise"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // reloader handles config reloads of a running processor or replica, whether requested through the admin socket, by

@@ -13,7 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/archive"
-	"github.com/baton-ha/baton/node/internal/util/progress"
+	"github.com/baton-ha/baton/node/internal/pkg/progress"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/baton-ha/baton/node/internal/consensus"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 

@@ -7,8 +7,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/recovery"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // Recovery returns the configuration for package recovery. It fails if the genesis is invalid or the stored processor

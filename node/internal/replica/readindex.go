@@ -7,7 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 )
 
 // indexTimeout is the timeout for a single read index request.

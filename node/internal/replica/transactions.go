@@ -10,8 +10,8 @@ import (
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/submit"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // Submit sends a transaction to the processors, and returns once this node has the block that contains it. See

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/util/apierror"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 func into[T any](t *testing.T, a response) T {

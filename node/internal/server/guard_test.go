@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // TestRateLimit verifies that a client that exceeds its rate limit receives 429 with Retry-After, and that health

@@ -7,7 +7,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 )
 
 // getIdempotencyKey handles GET /v1/accounts/{pubkey}/idempotency-keys/{key...}. It responds with 200 even if the key

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 func liveBytes() int {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 )
 
 // defaultMapPage is the number of map entries returned if the query does not set ?limit.

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 )
 
 // param declares a path parameter or a query parameter of a route. Parsing the value is left to the handler.

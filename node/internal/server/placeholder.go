@@ -10,10 +10,10 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/httpserver"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // Waiter explains why a process cannot run its node yet, for example because the node is halted.

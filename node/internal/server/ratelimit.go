@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // maxTracked is the maximum number of clients in each of a limiter's two maps, current and previous.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 )
 
 // startPosition returns the last block that a subscriber already has, after which the stream starts. This is the block

@@ -11,8 +11,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/internal/archive"
+	"github.com/baton-ha/baton/node/internal/pkg/progress"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
-	"github.com/baton-ha/baton/node/internal/util/progress"
 )
 
 // ExportFile exports a range of blocks to out, which must not exist. The file appears under that name only once it is

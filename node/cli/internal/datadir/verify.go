@@ -10,7 +10,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/cli/internal/operator"
-	"github.com/baton-ha/baton/node/internal/util/progress"
+	"github.com/baton-ha/baton/node/internal/pkg/progress"
 )
 
 // Verify checks the whole data directory of a stopped node without modifying it; see [blockstore.VerifyDir]. If

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/util/progress"
+	"github.com/baton-ha/baton/node/internal/pkg/progress"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	limiter "golang.org/x/time/rate"
 
-	"github.com/baton-ha/baton/node/internal/util/pubsub"
+	"github.com/baton-ha/baton/node/internal/pkg/pubsub"
 )
 
 // minBurst is the size of the pieces in which Server.write sends a response, and therefore the smallest burst that the

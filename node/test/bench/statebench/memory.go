@@ -2,7 +2,7 @@ package main
 
 import (
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/internal/util/gctune"
+	"github.com/baton-ha/baton/node/internal/pkg/gctune"
 )
 
 // tuneMemory sizes the state cache and configures the garbage collector as `baton run` does.

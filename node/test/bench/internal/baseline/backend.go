@@ -6,8 +6,8 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
 )
 
 // ledgerNode is a [Node], a [Comet] or a [Postgres].

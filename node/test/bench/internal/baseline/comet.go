@@ -26,7 +26,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain/statemachine"
-	"github.com/baton-ha/baton/node/internal/util/apierror"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 )
 
 // Comet is a CometBFT validator that runs the same ledger as [Node], as an in-process application.
