@@ -7,7 +7,7 @@
 //   - Key files, each containing one Ed25519 key. See [Program.LoadKey] and [WriteKey].
 //
 // [Program.Open] reads all of a node's files and checks that they are consistent; both `baton run` and `baton config
-// check` use it. node.NewConfig converts the result into the node's configuration. [Program.Edit] modifies an
+// check` use it. processor.NewConfig converts the result into the node's configuration. [Program.Edit] modifies an
 // existing file.
 //
 // # The reference page

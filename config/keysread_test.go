@@ -37,7 +37,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 	read := program.fieldsRead()
 	for key, field := range program.keyFields("", reflect.TypeFor[Config]()) {
 		if !read[field] {
-			t.Errorf("the key %s has no effect, because nothing reads it: pass it to the node in node.NewConfig, "+
+			t.Errorf("the key %s has no effect, because nothing reads it: pass it to the node in processor.NewConfig, "+
 				"or use it in a command or a module", key)
 		}
 	}

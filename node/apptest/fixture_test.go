@@ -17,18 +17,18 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 var makeFixture = flag.Bool("fixture", false, "add a directory of this program's format to testdata")
 
 // fixture returns the options of the chain that is stored in testdata. That chain contains payments under both
 // application versions, an executed and a canceled idempotency key, and checkpoints.
-func fixture(prepare func(cfg *node.Config)) Options {
+func fixture(prepare func(cfg *processor.Config)) Options {
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	return Options{Start: start, Balances: Balances{"ann": {"native": 100}}, Node: func(cfg *node.Config) {
+	return Options{Start: start, Balances: Balances{"ann": {"native": 100}}, Node: func(cfg *processor.Config) {
 		cfg.Apps = []chain.App{newTally("tally-2", 2), newTally("tally-1", 1)}
 		cfg.State.CheckpointBlocks = 2
 		prepare(cfg)
@@ -49,7 +49,7 @@ func fixtureName(t *testing.T, dataDir string) string {
 func writeFixture(t *testing.T) {
 	t.Helper()
 	var dir string
-	c := NewCluster(t, 1, newTally("tally-1", 1), fixture(func(cfg *node.Config) { dir = cfg.MetaDir }))
+	c := NewCluster(t, 1, newTally("tally-1", 1), fixture(func(cfg *processor.Config) { dir = cfg.MetaDir }))
 	for range 4 {
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
 	}
@@ -139,8 +139,8 @@ func TestOldDirs(t *testing.T) {
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
-			var cfg node.Config
-			c := NewCluster(t, 1, newTally("tally-1", 1), fixture(func(own *node.Config) {
+			var cfg processor.Config
+			c := NewCluster(t, 1, newTally("tally-1", 1), fixture(func(own *processor.Config) {
 				if err := os.MkdirAll(own.MetaDir, 0o700); err != nil {
 					t.Fatal(err)
 				}
@@ -182,7 +182,7 @@ func TestOldDirs(t *testing.T) {
 }
 
 // replay re-executes all of a node's blocks, and checks that the result is the state last.
-func replay(t *testing.T, n *node.Node, g *chain.Genesis, apps []chain.App, last *statemachine.State) {
+func replay(t *testing.T, n *processor.Node, g *chain.Genesis, apps []chain.App, last *statemachine.State) {
 	t.Helper()
 	ex, err := statemachine.New(g, apps...)
 	if err != nil {

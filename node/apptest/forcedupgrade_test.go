@@ -9,8 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 // metrics returns the metrics of a node.
@@ -99,7 +99,7 @@ func TestForcedUpgrade(t *testing.T) {
 func TestWantedVersionIsProposed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := newTally("tally-1", 1), newTally("tally-2", 2)
-		c := NewCluster(t, 1, one, Options{Virtual: true, Node: func(cfg *node.Config) {
+		c := NewCluster(t, 1, one, Options{Virtual: true, Node: func(cfg *processor.Config) {
 			cfg.Apps, cfg.UpgradeTo = []chain.App{two, one}, "tally-2"
 		}})
 		c.AwaitVersion("tally-2")

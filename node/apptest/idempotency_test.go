@@ -6,10 +6,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
@@ -43,7 +43,7 @@ func TestUsedKeyAfterItsMessageTypeIsRemoved(t *testing.T) {
 		two.Handlers = chain.Handlers{chain.Transfers()}
 		c := NewCluster(t, 1, one, Options{
 			Balances: Balances{"ann": {"native": 10}}, Virtual: true,
-			Node: func(cfg *node.Config) { cfg.Apps = []chain.App{two, one} },
+			Node: func(cfg *processor.Config) { cfg.Apps = []chain.App{two, one} },
 		})
 		paid, err := c.Sender("ann").SendOnce(t.Context(), "order", payOne)
 		if err != nil {
@@ -75,7 +75,7 @@ func TestRehearsalIgnoresKeyRecords(t *testing.T) {
 		one := newTally("tally-1", 1)
 		c := NewCluster(t, 1, one, Options{
 			Balances: Balances{"ann": {"native": 10}}, Virtual: true,
-			Node: func(cfg *node.Config) { cfg.Apps = []chain.App{closed("small"), one} },
+			Node: func(cfg *processor.Config) { cfg.Apps = []chain.App{closed("small"), one} },
 		})
 		if _, err := c.Sender("ann").SendOnce(t.Context(), "order", []byte(`{"type":"pay","amount":"2"}`)); err != nil {
 			t.Fatal(err)

@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
@@ -40,7 +40,7 @@ func TestParallelMachines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := newTally("tally-1", 1), newTally("tally-2", 2)
 		const payers = 2
-		o := Options{Balances: Balances{}, unstartedNodes: 3, Virtual: true, Node: func(cfg *node.Config) {
+		o := Options{Balances: Balances{}, unstartedNodes: 3, Virtual: true, Node: func(cfg *processor.Config) {
 			if strings.Contains("node1 node2 node3", cfg.ID) {
 				cfg.Peers = cfg.Peers[:3]
 				cfg.Election.MaxVoters, cfg.Election.Expect = 3, 3

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
@@ -39,7 +39,7 @@ func TestRehearse(t *testing.T) {
 			return ctx.Set([]byte("n"), []byte{byte(calls.Add(1))})
 		})}
 		c := NewCluster(t, 1, one, Options{
-			Balances: Balances{"ann": {"native": 10}}, Virtual: true, Node: func(cfg *node.Config) {
+			Balances: Balances{"ann": {"native": 10}}, Virtual: true, Node: func(cfg *processor.Config) {
 				cfg.Apps = []chain.App{two, small, unstable, one}
 			},
 		})

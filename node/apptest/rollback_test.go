@@ -6,9 +6,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
@@ -122,7 +122,7 @@ func TestRollbackOnACluster(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				first := firstSavers("1")
-				c := NewCluster(t, 1, first, Options{Virtual: true, Node: func(cfg *node.Config) {
+				c := NewCluster(t, 1, first, Options{Virtual: true, Node: func(cfg *processor.Config) {
 					cfg.Apps = []chain.App{test.third, firstSavers("old"), test.second, first}
 				}})
 				n := c.nodes[0]

@@ -10,10 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 // maxUpgradePause is the longest that a client may have to wait because of a version switch, measured in virtual time.
@@ -185,7 +185,7 @@ func TestSwitchToOtherMachines(t *testing.T) {
 		one, two := newTally("tally-1", 1), newTally("tally-2", 2)
 		funds := map[string]uint64{"native": 1 << 40}
 		c := NewCluster(t, 6, one, Options{
-			Balances: Balances{"ann": funds, "bob": funds}, unstartedNodes: 3, Virtual: true, Node: func(cfg *node.Config) {
+			Balances: Balances{"ann": funds, "bob": funds}, unstartedNodes: 3, Virtual: true, Node: func(cfg *processor.Config) {
 				if cfg.ID <= "node3" {
 					cfg.Peers = cfg.Peers[:3]
 					cfg.Election.MaxVoters = 3

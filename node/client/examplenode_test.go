@@ -6,8 +6,9 @@ import (
 	"os"
 	"time"
 
-	baton "github.com/baton-ha/baton/node" // the name node is taken by a test fixture
+	// the name node is taken by a test fixture
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 // startNode starts a single-node chain on loopback for an example, and gives owner 100 units of the native asset. It
@@ -20,13 +21,13 @@ func startNode(owner ed25519.PublicKey) (url string, stop func()) {
 	}
 	dir, err := os.MkdirTemp("", "client")
 	check(err)
-	pub, processor, err := ed25519.GenerateKey(nil)
+	pub, key, err := ed25519.GenerateKey(nil)
 	check(err)
 	app := chain.App{Name: "example", Version: "example-1", Handlers: chain.Handlers{chain.Transfers()}}
 
-	cfg := baton.DefaultConfig()
+	cfg := processor.DefaultConfig()
 	cfg.ID, cfg.DataDir, cfg.MetaDir = "only", dir, dir
-	cfg.Apps, cfg.ProcessorKey = []chain.App{app}, processor
+	cfg.Apps, cfg.ProcessorKey = []chain.App{app}, key
 	cfg.Genesis = &chain.Genesis{
 		ChainID: "example", ChainVersion: app.Version, Created: time.Unix(0, 0).UTC(),
 		Processor: chain.Processor{PublicKey: chain.PublicKey(pub)},
@@ -36,10 +37,10 @@ func startNode(owner ed25519.PublicKey) (url string, stop func()) {
 	}
 	cfg.Election.MaxVoters = 1 // this node runs alone
 	cfg.Listen = "127.0.0.1:0"
-	cfg.NodeKey = processor
+	cfg.NodeKey = key
 	cfg.API.Listen = "127.0.0.1:0"
 	check(cfg.PermitBootstrap())
-	n, err := baton.New(cfg)
+	n, err := processor.New(cfg)
 	check(err)
 
 	ctx, cancel := context.WithCancel(context.Background())

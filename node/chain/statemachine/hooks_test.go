@@ -43,7 +43,10 @@ func TestLostHookIsRejected(t *testing.T) {
 	}
 }
 
-type nilIndexer struct{ chain.Indexer }
+type (
+	nilIndexer struct{ chain.Indexer }
+	nilWorker  struct{ chain.Worker }
+)
 
 func TestInvalidDeclarationIsRejected(t *testing.T) {
 	add := func(h chain.Handler) func(*chain.App) {
@@ -60,6 +63,7 @@ func TestInvalidDeclarationIsRejected(t *testing.T) {
 		{func(a *chain.App) { a.Handlers = nil }, "has no message types"},
 		{func(a *chain.App) { a.Loader = (*echoLoader)(nil) }, "Loader is a nil"},
 		{func(a *chain.App) { a.Indexer = (*nilIndexer)(nil) }, "Indexer is a nil"},
+		{func(a *chain.App) { a.Worker = (*nilWorker)(nil) }, "Worker is a nil"},
 		{add(chain.On[struct{}]("buy", nil)), `"buy": the function is nil`},
 		{add(chain.OnTime[struct{}]("expire", nil)), `"expire": the function is nil`},
 		{add(chain.On("", ignore[struct{}])), "is empty or appears twice"},

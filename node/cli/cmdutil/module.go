@@ -53,7 +53,7 @@ type ObjectStore interface {
 	OpenBucket(url string, options settings.ObjectStore) (backup.Store, error)
 }
 
-// Node is a *node.Node or a *node.Replica. Modules that need other methods use a type assertion.
+// Node is a *processor.Node or a *replica.Replica. Modules that need other methods use a type assertion.
 type Node interface {
 	Run(ctx context.Context) error
 	Close() error

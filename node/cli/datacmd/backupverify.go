@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
 	"github.com/baton-ha/baton/node/internal/pkg/gctune"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
@@ -111,7 +111,7 @@ func openIsolated(p *cmdutil.Program, file string) (recovery.Config, error) {
 	if err != nil {
 		return recovery.Config{}, err
 	}
-	cfg := node.NewConfig(files)
+	cfg := processor.NewConfig(files)
 	cfg.Apps = p.Apps
 	if err := cfg.Validate(); err != nil {
 		return recovery.Config{}, err

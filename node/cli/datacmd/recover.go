@@ -18,12 +18,12 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/config/shellquote"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/internal/host"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
 	"github.com/baton-ha/baton/node/internal/backup"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 	"github.com/baton-ha/baton/raftify/core"
@@ -41,7 +41,7 @@ func OpenRecovery(p *cmdutil.Program, file string) (*config.Node, recovery.Confi
 	if err != nil {
 		return nil, recovery.Config{}, err
 	}
-	cfg := node.NewConfig(files)
+	cfg := processor.NewConfig(files)
 	cfg.Apps = p.Apps
 	r, err := cfg.Recovery()
 	return files, r, err

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 // at returns the API URL of the node on host.
@@ -199,7 +199,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Fatal(err)
 	}
 	files.AppKey = files.NodeKey
-	cfg := node.NewConfig(files)
+	cfg := processor.NewConfig(files)
 	if string(cfg.AppSection) != `{"url":"x"}` || !cfg.AppKey.Equal(files.NodeKey) {
 		t.Errorf("section %s and key of the application", cfg.AppSection)
 	}
@@ -242,7 +242,7 @@ func TestNodeConfigHasEverySetting(t *testing.T) {
 		t.Errorf("sync = %+v", s)
 	}
 	files.Config.State.Archive = true
-	if cfg = node.NewConfig(files); !cfg.State.Archive {
+	if cfg = processor.NewConfig(files); !cfg.State.Archive {
 		t.Errorf("an archive: %+v", cfg.State)
 	}
 }

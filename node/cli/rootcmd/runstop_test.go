@@ -9,10 +9,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cli/clitest"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 // stopOnAttach is a module that requests a shutdown after the node has been created, but before its servers start.
@@ -28,15 +28,15 @@ func (stop stopOnAttach) Attach(*cmdutil.Program, *config.Node, cmdutil.Node, ze
 // A shutdown request interrupts the check for a stale admin socket. The node must not report that as a failure.
 func TestStopDuringStartup(t *testing.T) {
 	host := clitest.UniqueHost()
-	dir, processor := cluster(t, "--nodes", "1", "--hosts", host)
+	dir, processorConf := cluster(t, "--nodes", "1", "--hosts", host)
 	replica := writeReplica(t, dir, host, clitest.UniqueHost())
-	for role, conf := range map[string]string{"processor": processor, "replica": replica} {
+	for role, conf := range map[string]string{"processor": processorConf, "replica": replica} {
 		t.Run(role, func(t *testing.T) {
 			files, err := batonProgram().OpenNode(conf)
 			if err != nil {
 				t.Fatal(err)
 			}
-			clitest.LeaveStaleSocket(t, node.NewConfig(files).DataDir)
+			clitest.LeaveStaleSocket(t, processor.NewConfig(files).DataDir)
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
 			p := New("baton", append([]cmdutil.Module{stopOnAttach(stop)}, allModules...), chain.Ledger())

@@ -20,7 +20,6 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/provision"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
@@ -31,7 +30,10 @@ import (
 	"github.com/baton-ha/baton/node/cli/terminal/logqueue"
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pkg/gctune"
+	"github.com/baton-ha/baton/node/internal/processor"
+	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -157,11 +159,11 @@ func notifySIGHUP() (_ <-chan os.Signal, done func()) {
 }
 
 // newServer opens a processor or a replica, depending on the roles in the config.
-func newServer(files *config.Node, cfg node.Config) (cmdutil.Node, error) {
+func newServer(files *config.Node, cfg processor.Config) (cmdutil.Node, error) {
 	if files.Config.IsReplica() {
-		return node.NewReplica(cfg, files.Config.Upstream)
+		return replica.New(replica.Config{Config: cfg.Config, Upstream: files.Config.Upstream})
 	}
-	n, err := node.New(cfg)
+	n, err := processor.New(cfg)
 	if errors.Is(err, execution.ErrWrongKey) {
 		// Put the error from CheckProcessorKey first, because it includes the path of the key file.
 		err = errors.Join(files.CheckProcessorKey(), err)
@@ -185,13 +187,13 @@ func runNode(p *cmdutil.Program, cmd *cobra.Command, file string, files *config.
 	}
 	metrics := []prometheus.Collector{logs.Metric("baton_log_lines_dropped_total",
 		"Log lines dropped because the log reader was too slow or had exited.")}
-	cfg := node.NewConfig(files)
+	cfg := processor.NewConfig(files)
 	cfg.Logger = log
 	cfg.Apps = p.Apps
 	cfg.Version = p.Release
 	cfg.SupervisorPID = parent.PID()
 	if death, died := parent.LastCrash(); died {
-		cfg.LastCrash = node.Crash(death)
+		cfg.LastCrash = health.Crash(death)
 	}
 	cfg.Status = func(text string) {
 		_ = held.release() // a slow startup is reporting progress, so stop holding back its log
@@ -319,7 +321,7 @@ const dirLockTimeout = 3 * time.Second
 
 // openServer calls newServer. Under a supervisor, it retries for up to dirLockTimeout while the data directory is
 // locked.
-func openServer(ctx context.Context, files *config.Node, cfg node.Config) (cmdutil.Node, error) {
+func openServer(ctx context.Context, files *config.Node, cfg processor.Config) (cmdutil.Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, dirLockTimeout)
 	defer cancel()
 	for {
@@ -334,7 +336,7 @@ func openServer(ctx context.Context, files *config.Node, cfg node.Config) (cmdut
 // supervisor delivers to the peers if the worker dies.
 func sendHello(ctx context.Context, parent *supervise.Parent, s cmdutil.Node, log config.Log) error {
 	hello := supervise.Hello{LogLevel: log.Level, LogFormat: log.Format}
-	n, ok := s.(*node.Node)
+	n, ok := s.(*processor.Node)
 	if !ok {
 		return parent.SendHello(hello)
 	}
@@ -358,7 +360,7 @@ func reportStatus(ctx context.Context, p *cmdutil.Program, parent *supervise.Par
 			started = nil
 			_ = parent.NotifyReady()
 		case <-tick.C:
-			if n, ok := s.(*node.Node); ok {
+			if n, ok := s.(*processor.Node); ok {
 				pingWatchdog(ctx, n, parent)
 			} else {
 				_ = parent.PingWatchdog()
@@ -379,7 +381,7 @@ func reportStatus(ctx context.Context, p *cmdutil.Program, parent *supervise.Par
 
 // pingWatchdog sends a watchdog heartbeat if the node's owner loop is responsive, and updates the recipients of the
 // node's exit notice.
-func pingWatchdog(ctx context.Context, n *node.Node, parent *supervise.Parent) {
+func pingWatchdog(ctx context.Context, n *processor.Node, parent *supervise.Parent) {
 	ctx, cancel := context.WithTimeout(ctx, reportInterval)
 	defer cancel()
 	if n.CheckLoop(ctx) == nil {

@@ -7,12 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cli/clitest"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/internal/supervise"
 	"github.com/baton-ha/baton/node/cli/setupcmd"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 func TestStopDuringStartupOfHaltedNode(t *testing.T) {
@@ -31,7 +31,7 @@ func TestStopDuringStartupOfHaltedNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clitest.LeaveStaleSocket(t, node.NewConfig(files).DataDir)
+	clitest.LeaveStaleSocket(t, processor.NewConfig(files).DataDir)
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
 	cmd := &cobra.Command{}

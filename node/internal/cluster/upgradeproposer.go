@@ -16,7 +16,7 @@ const (
 	proposeRetryDelay = 5 * time.Second
 )
 
-// Proposer proposes an upgrade and returns once the proposal is final. It is implemented by *node.Node.
+// Proposer proposes an upgrade and returns once the proposal is final. It is implemented by *processor.Node.
 type Proposer interface {
 	ProposeUpgrade(ctx context.Context, version string, force bool) error
 }

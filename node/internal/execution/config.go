@@ -107,7 +107,7 @@ type Backups interface {
 	RetentionHeight() (block.Height, bool)
 }
 
-// Cluster provides the cluster-wide settings that the leader needs to build blocks. *node.Node implements it.
+// Cluster provides the cluster-wide settings that the leader needs to build blocks. *processor.Node implements it.
 type Cluster interface {
 	// FoundedTerm returns the term in which disaster recovery formed this cluster, or 0 for the chain's original
 	// cluster.
@@ -116,7 +116,7 @@ type Cluster interface {
 	Disabled(version string) []string
 }
 
-// Owner is the node that runs the engine. *fullnode.Base implements it.
+// Owner is the node that runs the engine. *fullnode.Node implements it.
 type Owner interface {
 	// Fail stops the node with an error.
 	Fail(err error)

@@ -38,20 +38,20 @@ const (
 // Backend provides the public methods that processors and replicas have in common. Both embed it.
 type Backend struct {
 	*reads.Reader
-	base *Base
+	node *Node
 }
 
 // Kill simulates a crash by stopping the node without transferring leadership. It is meant for application tests.
-func (b *Backend) Kill() { b.base.Fail(ErrKilled) }
+func (b *Backend) Kill() { b.node.Fail(ErrKilled) }
 
 // Started returns a channel that is closed once Run has started all components and the API is listening.
-func (b *Backend) Started() <-chan struct{} { return b.base.started }
+func (b *Backend) Started() <-chan struct{} { return b.node.started }
 
 // APIAddr returns the address that the API listens on, or "" if the node has not started yet.
 func (b *Backend) APIAddr() string {
 	select {
-	case <-b.base.started:
-		return b.base.server.Addr().String()
+	case <-b.node.started:
+		return b.node.server.Addr().String()
 	default:
 		return ""
 	}
@@ -60,7 +60,7 @@ func (b *Backend) APIAddr() string {
 // ReadersAddr returns the address of the sync.listen listener, which serves non-members such as replicas, or nil if it
 // is not listening.
 func (b *Backend) ReadersAddr() net.Addr {
-	if a := b.base.readersAddr.Load(); a != nil {
+	if a := b.node.readersAddr.Load(); a != nil {
 		return *a
 	}
 	return nil
@@ -68,14 +68,14 @@ func (b *Backend) ReadersAddr() net.Addr {
 
 // Subscribe returns a channel that delivers all subsequent events.
 func (b *Backend) Subscribe(ctx context.Context) <-chan api.Event {
-	return b.base.Events.Subscribe(ctx, subscriberBuffer)
+	return b.node.Events.Subscribe(ctx, subscriberBuffer)
 }
 
 // Gatherer returns this node's metrics.
-func (b *Backend) Gatherer() prometheus.Gatherer { return b.base.Metrics }
+func (b *Backend) Gatherer() prometheus.Gatherer { return b.node.Metrics }
 
 // AddMetrics registers an additional collector, so that its metrics are served along with the node's.
-func (b *Backend) AddMetrics(c prometheus.Collector) error { return b.base.Metrics.Register(c) }
+func (b *Backend) AddMetrics(c prometheus.Collector) error { return b.node.Metrics.Register(c) }
 
 // Service is a module that runs alongside the chain, such as the SQL index or a bridge role.
 //
@@ -95,8 +95,8 @@ type Service interface {
 type Watcher interface{ HasWatcher() bool }
 
 // HasWatcher reports whether any of the node's services is an active Watcher.
-func (b *Base) HasWatcher() bool {
-	return slices.ContainsFunc(b.services, func(s Service) bool {
+func (n *Node) HasWatcher() bool {
+	return slices.ContainsFunc(n.services, func(s Service) bool {
 		w, ok := s.(Watcher)
 		return ok && w.HasWatcher()
 	})
@@ -105,28 +105,28 @@ func (b *Base) HasWatcher() bool {
 // AddService registers a service. The node then runs it, serves its routes and metrics, and closes it. Call AddService
 // before Run.
 func (b *Backend) AddService(s Service) error {
-	b.base.services = append(b.base.services, s)
+	b.node.services = append(b.node.services, s)
 	if index, ok := s.(server.Index); ok {
-		b.base.server.SetIndex(index)
+		b.node.server.SetIndex(index)
 	}
 	if bridges, ok := s.(server.Bridges); ok {
-		b.base.server.SetBridges(bridges)
+		b.node.server.SetBridges(bridges)
 	}
 	return b.AddMetrics(s)
 }
 
 // FinalChain gives an indexer access to this node's final blocks.
-func (b *Backend) FinalChain() *execution.FinalChain { return b.base.Final }
+func (b *Backend) FinalChain() *execution.FinalChain { return b.node.Final }
 
 // Leaders returns the history of leaders that this node has observed since it started.
-func (b *Backend) Leaders() api.Leaders { return b.base.Leaders.Leaders(b.base.cfg.ID, time.Now()) }
+func (b *Backend) Leaders() api.Leaders { return b.node.Leaders.Leaders(b.node.cfg.ID, time.Now()) }
 
 // Reload implements server.AdminNode by calling Config.Reload.
 func (b *Backend) Reload(ctx context.Context) (adminapi.ReloadResult, error) {
-	if b.base.cfg.Reload == nil {
+	if b.node.cfg.Reload == nil {
 		return adminapi.ReloadResult{}, apierror.Rejected("this node has no config file to reload")
 	}
-	return b.base.cfg.Reload(ctx)
+	return b.node.cfg.Reload(ctx)
 }
 
 // DryRun implements server.Application. Replicas and processors both execute the transaction locally.
@@ -135,7 +135,7 @@ func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error) 
 	if err != nil {
 		return api.DryRun{}, submit.ClientError(err)
 	}
-	if b.base.cfg.API.RequireGenesis && !result.Tx.HasGenesisHash() {
+	if b.node.cfg.API.RequireGenesis && !result.Tx.HasGenesisHash() {
 		return api.DryRun{}, apierror.GenesisMissing()
 	}
 	out := api.DryRun{
@@ -151,56 +151,56 @@ func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error) 
 }
 
 // SetPendingRestart sets what the node reports as [api.NodeReport.PendingRestart].
-func (b *Backend) SetPendingRestart(changes []string) { b.base.pendingRestart.Store(&changes) }
+func (b *Backend) SetPendingRestart(changes []string) { b.node.pendingRestart.Store(&changes) }
 
 // PendingRestart returns the changes most recently passed to [Backend.SetPendingRestart].
-func (b *Base) PendingRestart() []string {
-	if changes := b.pendingRestart.Load(); changes != nil {
+func (n *Node) PendingRestart() []string {
+	if changes := n.pendingRestart.Load(); changes != nil {
 		return *changes
 	}
 	return nil
 }
 
 // SetRateLimit changes how many requests per second the API accepts from each client (see server.Config).
-func (b *Backend) SetRateLimit(perSecond, burst int) { b.base.server.SetRateLimit(perSecond, burst) }
+func (b *Backend) SetRateLimit(perSecond, burst int) { b.node.server.SetRateLimit(perSecond, burst) }
 
 // SetTokens replaces the access tokens that the API and sync.listen accept, and cancels in-flight requests that use a
 // removed token.
-func (b *Backend) SetTokens(tokens settings.Tokens) { b.base.server.SetTokens(tokens) }
+func (b *Backend) SetTokens(tokens settings.Tokens) { b.node.server.SetTokens(tokens) }
 
 // Tokens returns the accepted access tokens, or nil if requests do not require a token.
-func (b *Backend) Tokens() settings.Tokens { return b.base.server.Tokens() }
+func (b *Backend) Tokens() settings.Tokens { return b.node.server.Tokens() }
 
 // SetCertificate replaces the API's TLS certificate. It returns server.ErrNoTLS if the API was started without TLS.
 func (b *Backend) SetCertificate(cert tls.Certificate) error {
-	return b.base.server.SetCertificate(cert)
+	return b.node.server.SetCertificate(cert)
 }
 
 // CheckExecuted returns nil if this node computed the final state at height h by executing the blocks itself (see
 // catchup.CheckExecuted).
 func (b *Backend) CheckExecuted(h block.Height) error {
-	return catchup.CheckExecuted(b.base.Store, fastsync.TrustedBlockFromPin(b.base.cfg.Sync.Pin), h)
+	return catchup.CheckExecuted(b.node.Store, fastsync.TrustedBlockFromPin(b.node.cfg.Sync.Pin), h)
 }
 
 // PersistChain returns once all blocks that are final on this node are durable on its disk. A replica otherwise syncs
 // them in the background, so a crash can lose the latest ones. PersistChain fails if the store has failed or is closed.
 func (b *Backend) PersistChain() error {
-	return b.base.Store.Write(blockstore.Batch{}) // batches become durable in order
+	return b.node.Store.Write(blockstore.Batch{}) // batches become durable in order
 }
 
 // Status returns the fields of api.Status that describe the local chain. st must be a final state.
-func (b *Base) Status(st *statemachine.State) api.Status {
-	problems := b.Monitor.Problems()
-	versions := b.Executor.CodeVersions()
+func (n *Node) Status(st *statemachine.State) api.Status {
+	problems := n.Monitor.Problems()
+	versions := n.Executor.CodeVersions()
 	out := api.Status{
-		ID: b.cfg.ID, Height: st.Height(), Base: b.Store.Base(), TipHash: st.BlockHash(), StateRoot: st.Root(),
-		ChainID: st.ChainID(), Genesis: b.Final.Genesis().Hash(), ChainVersion: st.ChainVersion(),
+		ID: n.cfg.ID, Height: st.Height(), Base: n.Store.Base(), TipHash: st.BlockHash(), StateRoot: st.Root(),
+		ChainID: st.ChainID(), Genesis: n.Final.Genesis().Hash(), ChainVersion: st.ChainVersion(),
 		CodeVersion: strings.Join(versions, ","), CodeVersions: versions,
-		PID: os.Getpid(), SupervisorPID: b.cfg.SupervisorPID, Members: []api.Member{},
+		PID: os.Getpid(), SupervisorPID: n.cfg.SupervisorPID, Members: []api.Member{},
 		Health: health.Summary(problems), Problems: problems,
-		Syncing: b.role.Follower.View().LeaderHeight > st.Height()+MaxReadyLag,
+		Syncing: n.role.Follower.View().LeaderHeight > st.Height()+MaxReadyLag,
 	}
-	if p, busy := b.Installer.Progress(); busy {
+	if p, busy := n.Installer.Progress(); busy {
 		out.Syncing = true
 		out.Sync = &api.SyncStatus{
 			Height: p.Height, Done: p.Done, Bytes: p.Bytes, Chunks: p.Chunks,
@@ -246,20 +246,20 @@ func BoolToFloat(ok bool) float64 {
 	return 0
 }
 
-func (b *Base) collectMetrics(s Samples) {
+func (n *Node) collectMetrics(s Samples) {
 	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.",
-		BoolToFloat(b.role.Node.Ready() == nil))
+		BoolToFloat(n.role.Node.Ready() == nil))
 	s.Gauge("code_missing",
 		"1 while this binary lacks the code version that the next block requires. Install the newer binary.",
-		BoolToFloat(b.CheckAppVersion() != nil))
-	s.Gauge("height", "Height of the latest final block on this node.", float64(b.Final.Height()))
+		BoolToFloat(n.CheckAppVersion() != nil))
+	s.Gauge("height", "Height of the latest final block on this node.", float64(n.Final.Height()))
 	s.Gauge("leader_height", "Latest final height that the leader is known to have.",
-		float64(b.role.Follower.View().LeaderHeight))
+		float64(n.role.Follower.View().LeaderHeight))
 	s.Counter("state_cache_misses_total",
 		"State tree nodes read from the store because they were not in the state cache.",
-		b.Final.State().Map().CacheMisses())
-	s.Gauge("base_height", "Lowest height from which all blocks are stored.", float64(b.Store.Base()))
-	if u, err := b.Store.DiskUsage(); err == nil {
+		n.Final.State().Map().CacheMisses())
+	s.Gauge("base_height", "Lowest height from which all blocks are stored.", float64(n.Store.Base()))
+	if u, err := n.Store.DiskUsage(); err == nil {
 		s.Gauge("disk_store_bytes", "Size of the data directory in bytes.", float64(u.StoreBytes))
 		s.Gauge("disk_free_bytes", "Free bytes on the file system of the data directory.", float64(u.FreeBytes))
 	}

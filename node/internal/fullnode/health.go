@@ -22,25 +22,25 @@ import (
 
 // CheckHealth implements health.Source. It combines the problems specific to the node's Role with the problems that any
 // node can have.
-func (b *Base) CheckHealth(now time.Time) []api.Problem {
-	c := b.role.Node.Cluster()
-	problems := slices.Concat(b.role.Health.CheckHealth(now), b.Backend.CheckHealth(now),
-		health.BinaryMismatch(&c, b.Fingerprints))
-	if err := b.CheckAppVersion(); err != nil && !errors.Is(err, execution.ErrNoState) {
+func (n *Node) CheckHealth(now time.Time) []api.Problem {
+	c := n.role.Node.Cluster()
+	problems := slices.Concat(n.role.Health.CheckHealth(now), n.Backend.CheckHealth(now),
+		health.BinaryMismatch(&c, n.Fingerprints))
+	if err := n.CheckAppVersion(); err != nil && !errors.Is(err, execution.ErrNoState) {
 		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
 	}
-	if err := b.Repairer.Failure(); err != nil {
+	if err := n.Repairer.Failure(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonCorrupt, "%v", err))
 	}
-	if err := b.Scrubber.Failure(); err != nil {
+	if err := n.Scrubber.Failure(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonDiskFailing, "stored data cannot be read: %.300v", err))
 	}
-	for _, s := range b.services {
+	for _, s := range n.services {
 		if source, ok := s.(health.Source); ok {
 			problems = append(problems, source.CheckHealth(now)...)
 		}
 	}
-	if valid, ok := b.server.CertificateValidity(); ok {
+	if valid, ok := n.server.CertificateValidity(); ok {
 		if err := valid.Check(now); err != nil {
 			problems = append(problems, health.NewProblem(api.ReasonCertificate, "%v", err))
 		} else if valid.ExpiresSoon(now) {
@@ -91,7 +91,7 @@ func ReplicaProblemText(r api.Reason) string {
 	}[r]
 }
 
-func (b *Base) handleReport(w http.ResponseWriter, r *http.Request) {
+func (n *Node) handleReport(w http.ResponseWriter, r *http.Request) {
 	const maxBytes = 1 << 10
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(ReportInterval))
 	var report ReplicaReport
@@ -103,20 +103,20 @@ func (b *Base) handleReport(w http.ResponseWriter, r *http.Request) {
 	for _, reason := range report.Reasons {
 		if text := ReplicaProblemText(reason); text != "" {
 			p := health.NewProblem(api.ReasonReplica, "the replica %s at %s reports: %s", report.ID, host, text)
-			b.Monitor.Note(p.Text, p, 3*ReportInterval)
+			n.Monitor.Note(p.Text, p, 3*ReportInterval)
 		}
 	}
 }
 
-func (b *Base) runMonitor(ctx context.Context) { b.Monitor.Run(ctx, b) }
+func (n *Node) runMonitor(ctx context.Context) { n.Monitor.Run(ctx, n) }
 
 // registerMetrics registers the metrics that every node has.
-func (b *Base) registerMetrics() {
+func (n *Node) registerMetrics() {
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "baton_build_info",
 		Help: "Always 1. The labels identify the node, its chain and the version of its binary.",
 		ConstLabels: prometheus.Labels{
-			"node": b.cfg.ID, "chain_id": b.cfg.Genesis.ChainID, "version": b.cfg.Version,
+			"node": n.cfg.ID, "chain_id": n.cfg.Genesis.ChainID, "version": n.cfg.Version,
 			"goversion": runtime.Version(),
 		},
 	})
@@ -127,12 +127,12 @@ func (b *Base) registerMetrics() {
 		Name: "baton_start_time_seconds", Help: "Unix time at which this node started.",
 	})
 	started.SetToCurrentTime()
-	b.Metrics.MustRegister(build, started, Collector(b.collectMetrics), Collector(b.collectHealth),
+	n.Metrics.MustRegister(build, started, Collector(n.collectMetrics), Collector(n.collectHealth),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }
 
-func (b *Base) collectHealth(s Samples) {
-	c := b.role.Node.Cluster()
+func (n *Node) collectHealth(s Samples) {
+	c := n.role.Node.Cluster()
 	resilience := health.Assess(&c)
 	s.Gauge("verdict", "Verdict of `baton status` on this node: 0 is OK, 1 a warning, 2 critical.",
 		float64(c.Verdict.Level.ExitStatus()))
@@ -150,9 +150,9 @@ func (b *Base) collectHealth(s Samples) {
 		float64(resilience.DiskLossesTolerated()))
 	s.Gauge("backfill_remaining_blocks",
 		"Old blocks that this node has yet to fetch from the members.",
-		float64(health.BackfillRemaining(&c, b.StoredHistory())))
+		float64(health.BackfillRemaining(&c, n.StoredHistory())))
 	s.Gauge("paused", "1 while an operator has paused automatic membership changes.", BoolToFloat(c.PausedUntil > 0))
-	if valid, ok := b.server.CertificateValidity(); ok {
+	if valid, ok := n.server.CertificateValidity(); ok {
 		s.Gauge("certificate_expiry_timestamp_seconds", "Unix time at which the TLS certificate of the API expires.",
 			float64(valid.NotAfter.Unix()))
 	}

@@ -24,40 +24,40 @@ type historySample struct {
 }
 
 // StoredHistory returns the blocks that this node stores. It performs no I/O.
-func (b *Base) StoredHistory() api.StoredHistory {
-	retentionMs := b.cfg.Retention.Period.Std().Milliseconds()
-	if b.Final.Height() == 0 {
+func (n *Node) StoredHistory() api.StoredHistory {
+	retentionMs := n.cfg.Retention.Period.Std().Milliseconds()
+	if n.Final.Height() == 0 {
 		return api.StoredHistory{RetentionMs: retentionMs}
 	}
-	h, s := health.NewStoredHistory(b.Store.Inventory()), b.historySample.Load()
+	h, s := health.NewStoredHistory(n.Store.Inventory()), n.historySample.Load()
 	h.RetentionMs = retentionMs
 	h.RetainsFrom = s.retainsFrom
 	// Blocks that were pruned after the sample are not missing. An install would have moved the base above s.height.
 	if s.base < h.Base && h.Base <= s.height {
 		h.RetainsFrom = max(h.RetainsFrom, h.Base)
 	}
-	h.PruningHold = b.Final.PruningHold()
+	h.PruningHold = n.Final.PruningHold()
 	return h
 }
 
-func (b *Base) watchHistory(ctx context.Context) {
+func (n *Node) watchHistory(ctx context.Context) {
 	start := time.Now()
 	for wait.Sleep(ctx, wait.UntilTick(start, historySampleInterval)) {
-		b.sampleHistory()
+		n.sampleHistory()
 	}
 }
 
-func (b *Base) sampleHistory() {
-	s := &historySample{base: b.Store.Base(), height: b.Final.Height()}
+func (n *Node) sampleHistory() {
+	s := &historySample{base: n.Store.Base(), height: n.Final.Height()}
 	// After a read error, assume that all history is retained, so that none of it is given up.
 	var err error
-	if s.retainsFrom, err = b.Final.RetainFrom(); err != nil {
+	if s.retainsFrom, err = n.Final.RetainFrom(); err != nil {
 		s.retainsFrom = 1
 	}
-	b.historySample.Store(s)
+	n.historySample.Store(s)
 }
 
 // ImportHistory adds older blocks from a history file; see [catchup.Import].
 func (b *Backend) ImportHistory(ctx context.Context, r io.Reader) (adminapi.ImportedHistory, error) {
-	return catchup.Import(ctx, b.base.CatchupDeps(), r)
+	return catchup.Import(ctx, b.node.CatchupDeps(), r)
 }

@@ -18,7 +18,7 @@ func (b *Backend) NewSender(key client.PrivateKey) *client.NodeSender {
 type senderBackend struct{ *Backend }
 
 func (s senderBackend) Chain(context.Context) (client.Chain, error) {
-	return client.Chain{ID: s.base.cfg.Genesis.ChainID, Genesis: s.base.Final.Genesis().Hash()}, nil
+	return client.Chain{ID: s.node.cfg.Genesis.ChainID, Genesis: s.node.Final.Genesis().Hash()}, nil
 }
 
 func (s senderBackend) Account(ctx context.Context, pub ed25519.PublicKey) (api.Account, error) {
@@ -26,5 +26,5 @@ func (s senderBackend) Account(ctx context.Context, pub ed25519.PublicKey) (api.
 }
 
 func (s senderBackend) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
-	return s.base.role.Node.Submit(ctx, tx)
+	return s.node.role.Node.Submit(ctx, tx)
 }

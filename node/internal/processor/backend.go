@@ -14,6 +14,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -27,7 +28,7 @@ func (n *Node) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
 
 // SubmitAll parses transactions that originate in this process and passes them to [Node.SubmitParsed].
 func (n *Node) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
-	return n.SubmitParsed(ctx, n.base.Executor.ParseRequest(txs), wait)
+	return n.SubmitParsed(ctx, n.fullNode.Executor.ParseRequest(txs), wait)
 }
 
 // SubmitParsed implements server.Submitter, see [submit.Tracker.Submit].
@@ -69,7 +70,7 @@ func (n *Node) SubmitParsed(ctx context.Context, txs []statemachine.ParseResult,
 func (n *Node) Status() api.Status {
 	s := n.raft.Status()
 	st := n.finals.State()
-	out := n.base.Status(st)
+	out := n.fullNode.Status(st)
 	out.State = api.State(s.Role.String())
 	out.Term = uint64(s.Term)
 	out.Leader = string(s.Leader)
@@ -163,7 +164,7 @@ func (n *Node) localReport() api.NodeReport {
 		API:          n.apiURL(),
 		CodeVersions: s.CodeVersions, ClockMs: n.clocks.LocalMs(), Version: n.cfg.Version, Problems: s.Problems,
 		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingDir, Stopping: n.stopping.Load(),
-		StoredHistory: n.base.StoredHistory(), Fingerprints: n.base.Fingerprints,
+		StoredHistory: n.fullNode.StoredHistory(), Fingerprints: n.fullNode.Fingerprints,
 	}
 	connected := n.link.Connected()
 	for _, m := range s.Members {
@@ -175,13 +176,13 @@ func (n *Node) localReport() api.NodeReport {
 	r.Exporting = n.backups.Exporting()
 	r.FreeBytes = n.health.FreeBytes()
 	r.LeadsLast = n.cfg.LeadLast
-	r.PendingRestart = n.base.PendingRestart()
+	r.PendingRestart = n.fullNode.PendingRestart()
 	if r.Latency, r.SinceYieldMs = n.latency.Report(); n.health.Impaired() {
 		r.Latency = api.Latency{}
 	}
 	version := n.raft.Status().Cfg.Version
 	r.ConfigTerm, r.ConfigVersion = uint64(version.CTerm), version.Ver
-	if leader, reason, _ := n.base.Leaders.Current(); leader == n.cfg.ID {
+	if leader, reason, _ := n.fullNode.Leaders.Current(); leader == n.cfg.ID {
 		r.LeaderReason = reason
 	}
 	if r.Empty {
@@ -194,7 +195,7 @@ func (n *Node) localReport() api.NodeReport {
 // Leaders implements server.ClusterReporter. It supplements the in-memory leader history with earlier leaders from the
 // journal.
 func (n *Node) Leaders() api.Leaders {
-	l := n.base.Leaders.Leaders(n.cfg.ID, time.Now())
+	l := n.fullNode.Leaders.Leaders(n.cfg.ID, time.Now())
 	l.Earlier = n.journal.LeadersBefore(l.Spans[0].From)
 	return l
 }
@@ -235,7 +236,7 @@ func (e engineObserver) Finalized(b *block.Block) {
 	e.node.metrics.observeFinalBlock(b)
 	e.checkCode()
 	e.node.submit.Finalized(b)
-	e.node.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
+	e.node.fullNode.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
 	e.node.publishUpgradeEvents()
 	e.node.recorder.RecordKeyRotation(b, e.node.finals.State().Signers())
 }
@@ -254,7 +255,7 @@ func (e engineObserver) Installed(b *block.Block, st *statemachine.State) {
 	e.checkCode()
 	e.node.submit.Finalized(b)
 	e.node.submit.SnapshotInstalled(st)
-	e.node.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
+	e.node.fullNode.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
 	e.node.publishUpgradeEvents()
 }
 
@@ -267,13 +268,13 @@ func (e engineObserver) Rejected(term core.Term, rejections []execution.Rejectio
 // this node's own entry has changed, or if the ids or keys have changed before the node has joined a cluster. Existing
 // connections stay open, and a new address takes effect on the next dial. An address given with `member add` takes
 // precedence. SetPeers is safe for concurrent use.
-func (n *Node) SetPeers(peers []Peer) error {
+func (n *Node) SetPeers(peers []peer.Peer) error {
 	n.reloadMu.Lock()
 	defer n.reloadMu.Unlock()
 	// Once the node is in a cluster, the list admits nobody, so any entry of another node may change.
 	joined, old := n.raft.Status().Cfg.Version.Ver > 0, n.peers.Configured()
 	for _, p := range slices.Concat(old, peers) {
-		same := func(q Peer) bool {
+		same := func(q peer.Peer) bool {
 			return p.ID == q.ID && p.PublicKey.Equal(q.PublicKey) && (p.ID != n.cfg.ID || p.Addr == q.Addr)
 		}
 		if (!joined || p.ID == n.cfg.ID) && (!slices.ContainsFunc(old, same) || !slices.ContainsFunc(peers, same)) {
@@ -283,7 +284,7 @@ func (n *Node) SetPeers(peers []Peer) error {
 	// The election keeps the ids with which it started, and learns of other members from the cluster.
 	initial := slices.Clone(n.cfg.Peers)
 	for i, p := range initial {
-		if j := slices.IndexFunc(peers, func(q Peer) bool { return q.ID == p.ID }); j >= 0 {
+		if j := slices.IndexFunc(peers, func(q peer.Peer) bool { return q.ID == p.ID }); j >= 0 {
 			initial[i] = peers[j]
 		}
 	}
@@ -303,4 +304,4 @@ func (n *Node) SetGrowthLimit(bytesPerSecond, burst int) {
 
 // SetSyncRate limits the total number of bytes per second that this node sends to nodes that are catching up. 0 means
 // unlimited. The new limit also applies to responses that are already in progress.
-func (n *Node) SetSyncRate(bytesPerSecond int) { n.base.Sync.SetRate(int64(bytesPerSecond)) }
+func (n *Node) SetSyncRate(bytesPerSecond int) { n.fullNode.Sync.SetRate(int64(bytesPerSecond)) }

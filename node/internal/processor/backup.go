@@ -30,7 +30,7 @@ func (n *Node) BackupStatus(context.Context) (adminapi.BackupStatus, error) {
 	base := max(n.store.Base(), 1)
 	versions := n.finals.State().Versions()
 	s := adminapi.BackupStatus{
-		ID: n.cfg.ID, Cluster: block.Hash(n.base.ClusterID()), Genesis: n.finals.Genesis().Hash(),
+		ID: n.cfg.ID, Cluster: block.Hash(n.fullNode.ClusterID()), Genesis: n.finals.Genesis().Hash(),
 		Joined: n.store.SyncedTerm() > 0, Ready: n.Ready() == nil && offset.Abs() < maxBackupClockOffset,
 		Blocks: block.HeightRange{From: base, To: signed}, Rotations: n.Signers().Rotations, Record: n.backups.Record(),
 		VersionFrom: versions[len(versions)-1].From, Lineage: n.agent.Lineage(),

@@ -32,7 +32,7 @@ func (c catchupAdapter) HighestPeer() block.Height {
 func (c catchupAdapter) ReplaceChain(ctx context.Context, s *blockstore.SnapshotInstall) error {
 	snapshot, err := c.node.engine.OpenSnapshot(s)
 	if errors.Is(err, execution.ErrWrongKey) {
-		c.node.base.Fail(err)
+		c.node.fullNode.Fail(err)
 	}
 	if err != nil {
 		return err

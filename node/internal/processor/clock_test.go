@@ -25,7 +25,7 @@ func (c *testCluster) nextBlockAhead(i int) time.Duration {
 // clockMetrics returns the clock offset that node i reports, and the number of alarms that it has raised.
 func (c *testCluster) clockMetrics(i int) (offset time.Duration, alarms float64) {
 	c.t.Helper()
-	all, err := c.nodes[i].base.Metrics.Gather()
+	all, err := c.nodes[i].fullNode.Metrics.Gather()
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/fullnode"
-	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -34,9 +33,9 @@ type Config struct {
 	// UpgradeTo is the code version that this node proposes while it is the leader, unless the chain already runs that
 	// version. If it is empty, the node proposes nothing. See SetUpgradeTo.
 	UpgradeTo string
-	// AppSection and AppKey are used by a [Worker] or a [chain.Loader]. AppSection is the application's section of the
-	// config file, which the node does not interpret. AppKey signs the application's own transactions. Both may be
-	// nil.
+	// AppSection and AppKey are used by a [chain.Worker] or a [chain.Loader]. AppSection is the application's section
+	// of the config file, which the node does not interpret. AppKey signs the application's own transactions. Both may
+	// be nil.
 	AppSection json.RawMessage
 	AppKey     ed25519.PrivateKey
 	// ProcessorKey signs blocks. It is either the key in the genesis file or a key from a later rotation, in which
@@ -52,7 +51,7 @@ type Config struct {
 	NodeKey ed25519.PrivateKey
 	// Peers lists the nodes with which the cluster is bootstrapped or first contacted. If this node is missing, New
 	// adds it with the address Listen.
-	Peers []Peer
+	Peers []peer.Peer
 	// Listen is the host:port on which the node accepts connections from other members. It defaults to this node's
 	// address in Peers. A node that runs alone may use port 0 to pick a free port.
 	Listen string
@@ -84,16 +83,6 @@ type Config struct {
 func DefaultConfig() Config {
 	return Config{Config: fullnode.DefaultConfig(), Election: settings.DefaultElection()}
 }
-
-// Aliases for the types in a [Config] that are declared in other packages.
-type (
-	// Machine provides the network, disk and clock that a node uses. Tests replace them.
-	Machine = fullnode.Machine
-	// Peer identifies another member by its id, address and node key.
-	Peer = peer.Peer
-	// Crash describes how an earlier process of the node died.
-	Crash = health.Crash
-)
 
 // applyMachine fills in the defaults of c.Machine. The network may stay nil, because each component has its own
 // options for real connections.
@@ -128,7 +117,7 @@ func (c Config) PeerLink() peer.Config {
 }
 
 // electionPeers returns the ids and addresses of peers.
-func electionPeers(peers []Peer) []core.Peer {
+func electionPeers(peers []peer.Peer) []core.Peer {
 	var out []core.Peer
 	for _, p := range peers {
 		out = append(out, core.Peer{ID: core.NodeID(p.ID), Addr: p.Addr})
@@ -143,7 +132,7 @@ func (c *Config) maxVoters() int { return c.Election.WithDefaults(len(c.Peers)).
 // its node keys from that list.
 func (c *Config) addSelfToPeers() {
 	if link := c.PeerLink(); link.Self().ID == "" && len(c.NodeKey) == ed25519.PrivateKeySize {
-		self := Peer{ID: c.ID, Addr: c.Listen, PublicKey: config.PublicKey(c.NodeKey)}
+		self := peer.Peer{ID: c.ID, Addr: c.Listen, PublicKey: config.PublicKey(c.NodeKey)}
 		c.Peers = append(slices.Clone(c.Peers), self)
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
 // NewConfig converts a node's validated files into a [Config]. The caller must still set the logger and the
@@ -40,7 +41,7 @@ func NewConfig(files *config.Node) Config {
 	cfg.Election = c.Election
 	for _, p := range c.Peers {
 		key, _ := config.ParsePublicKey(p.PublicKey)
-		cfg.Peers = append(cfg.Peers, Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
+		cfg.Peers = append(cfg.Peers, peer.Peer{ID: p.ID, Addr: p.Addr, PublicKey: key})
 	}
 	return cfg
 }

@@ -68,7 +68,7 @@ func (n *Node) healthSnapshot() *health.Snapshot {
 	f := &health.Snapshot{
 		Cluster: &c, Tip: v.Tip.Height, LeaderHeight: v.LeaderHeight, LoopAge: n.raft.LoopAge(),
 		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.commitTimeouts.Load(),
-		BootstrapBlocker: n.bootstrapBlocker, NoCode: n.base.CheckAppVersion() != nil, Links: map[string]health.Link{},
+		BootstrapBlocker: n.bootstrapBlocker, NoCode: n.fullNode.CheckAppVersion() != nil, Links: map[string]health.Link{},
 	}
 	f.WriteStall = n.store.RecentStall(time.Second)
 	f.Backlog, _ = n.finals.State().Backlog() // corruption is handled by the components that need this data
@@ -104,7 +104,7 @@ func (n *Node) healthSnapshot() *health.Snapshot {
 func (n *Node) Ready() error {
 	v := n.view.Load()
 	h := n.finals.Height()
-	problems := n.base.Monitor.Problems()
+	problems := n.fullNode.Monitor.Problems()
 	if p, frozen := health.DetectStuckLoop(n.raft.LoopAge(), n.detector.ElectionTimeout); frozen {
 		return errors.New(p.Text)
 	}
@@ -125,8 +125,8 @@ func (n *Node) Ready() error {
 	case v.Leading:
 	case n.genesisCheck.Mismatch(v.Leader) != "":
 		return errors.New(n.genesisCheck.Mismatch(v.Leader))
-	case n.base.CheckAppVersion() != nil && !leaderLacksCode:
-		return n.base.CheckAppVersion()
+	case n.fullNode.CheckAppVersion() != nil && !leaderLacksCode:
+		return n.fullNode.CheckAppVersion()
 	case isUnlinked && !slices.Contains(n.link.Connected(), v.Leader):
 		return errors.New(unlinked.Text)
 	}

@@ -20,7 +20,7 @@ func TestMutationLeaderContinuesTransfer(t *testing.T) {
 		c.startWith(0, func(n *Node) {
 			n.Break(syncWhileLeading)
 			go func() {
-				ended <- n.hangingInstaller().Install(n.base.Context(),
+				ended <- n.hangingInstaller().Install(n.fullNode.Context(),
 					fastsync.Offer{Final: block.Final{Block: n.finals.Genesis()}})
 			}()
 		})

@@ -31,7 +31,7 @@ func (t transfer) Transfer(ctx context.Context, into *blockstore.Store, o fastsy
 // hangingInstaller returns an Installer whose transfer opens the store's snapshot writer and then blocks until its
 // context is done.
 func (n *Node) hangingInstaller() *catchup.Installer {
-	deps := n.base.CatchupDeps()
+	deps := n.fullNode.CatchupDeps()
 	deps.Snapshots = transfer{deps.Snapshots, func(ctx context.Context, _ catchup.SnapshotSource, into *blockstore.Store,
 		_ fastsync.Offer,
 	) (*blockstore.SnapshotWriter, *blockstore.SnapshotInstall, error) {
@@ -69,7 +69,7 @@ func TestElectedDuringTransfer(t *testing.T) {
 		n := c.nodes[i]
 		ended := make(chan error, 1)
 		go func() {
-			ended <- n.hangingInstaller().Install(n.base.Context(),
+			ended <- n.hangingInstaller().Install(n.fullNode.Context(),
 				fastsync.Offer{Final: block.Final{Block: n.finals.Genesis()}})
 		}()
 		c.until("the follower waits for a state", func() bool { _, awaits := n.awaiting(); return awaits })
@@ -114,7 +114,7 @@ func TestInstallOnSlowDisk(t *testing.T) {
 		c.until("a state is stored", func() bool { cp, _ := c.nodes[lead].store.Checkpoint(); return cp.Height >= 20 })
 		fetched, slow := make(chan *blockstore.SnapshotWriter, 1), make(chan struct{})
 		c.startWith(away, func(n *Node) {
-			deps := n.base.CatchupDeps()
+			deps := n.fullNode.CatchupDeps()
 			deps.Snapshots = transfer{
 				deps.Snapshots,
 				func(ctx context.Context, states catchup.SnapshotSource, into *blockstore.Store,
@@ -128,7 +128,7 @@ func TestInstallOnSlowDisk(t *testing.T) {
 					return w, s, err
 				},
 			}
-			n.base.Installer = catchup.NewInstaller(n.cfg.Sync, deps)
+			n.fullNode.Installer = catchup.NewInstaller(n.cfg.Sync, deps)
 		})
 		n := c.nodes[away]
 		tr := <-fetched
@@ -139,7 +139,7 @@ func TestInstallOnSlowDisk(t *testing.T) {
 			t.Errorf("the node shows the state of block %d before it is durable", old.Height())
 		}
 		go func() {
-			_, err := n.store.SaveState(n.base.Context(), old.Map().Freeze(), old.Height(), old.BlockHash())
+			_, err := n.store.SaveState(n.fullNode.Context(), old.Map().Freeze(), old.Height(), old.BlockHash())
 			saved <- err
 		}()
 		close(slow)

@@ -34,5 +34,5 @@ func (n *Node) RotateProcessor(ctx context.Context, g block.Grant, force bool) e
 // FoundedTerm returns the term in which a disaster recovery formed this node's cluster, or 0 if this is the chain's
 // original cluster.
 func (n *Node) FoundedTerm() uint64 {
-	return uint64(recovery.FoundedTerm(block.Hash(n.base.ClusterID())))
+	return uint64(recovery.FoundedTerm(block.Hash(n.fullNode.ClusterID())))
 }

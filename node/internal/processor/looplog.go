@@ -20,9 +20,9 @@ func (n *Node) onElectionEvent(e core.Event) {
 	n.recorder.OnElectionEvent(e)
 	switch e.Kind {
 	case core.EventAlarm:
-		n.base.Monitor.CountAlarm(health.AlarmElection)
+		n.fullNode.Monitor.CountAlarm(health.AlarmElection)
 	case core.EventStale:
-		n.base.Monitor.CountAlarm(health.AlarmStaleDir)
+		n.fullNode.Monitor.CountAlarm(health.AlarmStaleDir)
 	case core.EventTransfer:
 		if e.Role != core.RoleLeader {
 			n.transferTerm = e.Term + 1

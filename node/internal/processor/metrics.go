@@ -73,7 +73,7 @@ func (n *Node) collectFollowerLag(ch fullnode.Samples) {
 	if c.Leader != c.Node {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.base.Context(), time.Second) // a frozen owner loop must not fail the scrape
+	ctx, cancel := context.WithTimeout(n.fullNode.Context(), time.Second) // a frozen owner loop must not fail the scrape
 	defer cancel()
 	acknowledged, ok := n.loop.AckedHeights(ctx)
 	if !ok {
@@ -172,8 +172,8 @@ func (n *Node) collectMetrics(ch fullnode.Samples) {
 			float64(cp.Height))
 	}
 	counter("sync_sent_bytes_total",
-		"Bytes of snapshots and blocks sent to nodes that are catching up.", n.base.Sync.BytesSent())
-	p, syncing := n.base.Installer.Progress()
+		"Bytes of snapshots and blocks sent to nodes that are catching up.", n.fullNode.Sync.BytesSent())
+	p, syncing := n.fullNode.Installer.Progress()
 	counter("sync_snapshots_total", "Snapshots that this node has installed.", n.finals.InstallCount())
 	gauge("syncing", "1 while a snapshot is being transferred.", fullnode.BoolToFloat(syncing))
 	gauge("sync_height", "Height of the snapshot in the current or most recent transfer.", float64(p.Height))
@@ -183,10 +183,10 @@ func (n *Node) collectMetrics(ch fullnode.Samples) {
 	gauge("sync_remaining_seconds",
 		"Estimated time until the current snapshot transfer completes.", p.Remaining.Seconds())
 	counter("sync_received_bytes_total", "Bytes received in the current or the last snapshot transfer.", p.Bytes)
-	counter("corruptions_total", "Corrupt blocks and states detected on this node.", n.base.Repairer.CorruptionCount())
-	counter("repaired_blocks_total", "Corrupt blocks that were repaired.", n.base.Repairer.RepairCount())
+	counter("corruptions_total", "Corrupt blocks and states detected on this node.", n.fullNode.Repairer.CorruptionCount())
+	counter("repaired_blocks_total", "Corrupt blocks that were repaired.", n.fullNode.Repairer.RepairCount())
 	counter("scrub_passes_total",
-		"Scrub passes, each of which checks the state and all blocks for corruption.", n.base.Scrubber.Passes())
+		"Scrub passes, each of which checks the state and all blocks for corruption.", n.fullNode.Scrubber.Passes())
 	counter("scrub_bytes_total",
-		"Approximate bytes read while checking stored data for corruption.", n.base.Scrubber.BytesRead())
+		"Approximate bytes read while checking stored data for corruption.", n.fullNode.Scrubber.BytesRead())
 }

@@ -40,10 +40,10 @@ type Node struct {
 	log   zerolog.Logger
 	start time.Time
 
-	base   *fullnode.Base
-	store  *blockstore.Store      // same as in base
-	ex     *statemachine.Executor // same as in base
-	finals *execution.FinalChain  // same as in base
+	fullNode *fullnode.Node
+	store    *blockstore.Store      // same as in fullNode
+	ex       *statemachine.Executor // same as in fullNode
+	finals   *execution.FinalChain  // same as in fullNode
 
 	raft   *driver.Node
 	loop   consensus.Loop
@@ -118,14 +118,14 @@ func New(cfg Config) (*Node, error) {
 	if n.storedPeers, err = cfg.PeersFile().Read(); err != nil {
 		return nil, err
 	}
-	if n.base, err = fullnode.Open(&n.cfg.Config, files); err != nil {
+	if n.fullNode, err = fullnode.Open(&n.cfg.Config, files); err != nil {
 		return nil, err
 	}
 	if err := n.initComponents(); err != nil {
 		if n.link != nil {
 			_ = n.link.Close()
 		}
-		_ = n.base.Store.Close()
+		_ = n.fullNode.Store.Close()
 		return nil, err
 	}
 	return n, nil
@@ -148,16 +148,16 @@ func (n *Node) Run(ctx context.Context) error {
 		n.recorder.RecordCrash(n.cfg.LastCrash)
 	}
 	n.recorder.RecordStart(n.cfg.Version)
-	n.base.Go(func(ctx context.Context) { n.journal.Run(ctx, n.log) })
-	n.base.Go(func(context.Context) { n.marker.Run(n.raft) })
-	n.base.Go(func(ctx context.Context) { n.peers.Persist(ctx, n.cfg.PeersFile()) })
-	n.base.StartTasks(ctx)
-	n.base.Go(n.engine.Run, n.submit.Run, n.peerStatus.Run, n.health.Run, n.genesisCheck.Run, n.upgrades.Run,
+	n.fullNode.Go(func(ctx context.Context) { n.journal.Run(ctx, n.log) })
+	n.fullNode.Go(func(context.Context) { n.marker.Run(n.raft) })
+	n.fullNode.Go(func(ctx context.Context) { n.peers.Persist(ctx, n.cfg.PeersFile()) })
+	n.fullNode.StartTasks(ctx)
+	n.fullNode.Go(n.engine.Run, n.submit.Run, n.peerStatus.Run, n.health.Run, n.genesisCheck.Run, n.upgrades.Run,
 		n.upgradeProposer.Run, n.rotation.Run, n.watchSplitBrain, n.recorder.Run, n.prober.Run,
 		n.watchBootstrapPermission, n.latency.Run)
 	go func() { //nolint:contextcheck // the work ends with the parts, after the transfer of the leadership
 		defer close(n.workerDone)
-		n.newWorker().run(n.base.Context())
+		n.newWorker().run(n.fullNode.Context())
 	}()
 	//nolint:contextcheck // it runs until Close, not until ctx ends: the leadership is transferred first
 	err := n.raft.Start()
@@ -165,7 +165,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if err != nil {
 		err = fmt.Errorf("election: %w", err)
 	} else {
-		err = n.base.Run(ctx)
+		err = n.fullNode.Run(ctx)
 	}
 	n.stopping.Store(true)
 	if !errors.Is(err, fullnode.ErrKilled) {
@@ -194,12 +194,12 @@ func (n *Node) shutdown(ctx context.Context, graceful bool) error {
 	}
 
 	// Respond to waiting clients before closing the API.
-	n.base.Events.Close()
+	n.fullNode.Events.Close()
 	n.submit.Stop()
-	err := n.base.Drain(drain)
+	err := n.fullNode.Drain(drain)
 
 	// The components stop when their context is canceled. None of them waits for the owner loop.
-	err = errors.Join(err, n.base.Stop(n.raft, n.base.Sync, n.link, n.submit))
+	err = errors.Join(err, n.fullNode.Stop(n.raft, n.fullNode.Sync, n.link, n.submit))
 	n.awaitWorker()
 	n.members.Close()
 	return err
@@ -220,7 +220,7 @@ func (n *Node) transferLeadership(ctx context.Context) {
 
 // Close closes a node that was never run.
 func (n *Node) Close() error {
-	return errors.Join(n.base.Stop(n.submit, n.raft, n.base.Sync, n.link), n.store.Close())
+	return errors.Join(n.fullNode.Stop(n.submit, n.raft, n.fullNode.Sync, n.link), n.store.Close())
 }
 
 // ExitNotice returns a message, signed with the node key, that tells the other nodes that this process has exited

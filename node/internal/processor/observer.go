@@ -45,7 +45,7 @@ func (o loopObserver) ViewChanged(old, v *replication.View) {
 		o.node.submit.TakeoverAcked()
 	}
 	if v.Leader != old.Leader && (v.Leader != o.node.cfg.ID || v.Leading) || v.Leading != old.Leading {
-		o.node.base.Events.Publish(api.Event{Leader: &api.LeaderEvent{Leader: v.Leader, Term: uint64(v.Term)}})
+		o.node.fullNode.Events.Publish(api.Event{Leader: &api.LeaderEvent{Leader: v.Leader, Term: uint64(v.Term)}})
 	}
 }
 
@@ -59,18 +59,18 @@ func (o loopObserver) recordLeader(v *replication.View) {
 	now := time.Now()
 	// Date the leaderless period from the old leader's last message, not from when this node noticed that the leader
 	// was gone.
-	if old, _, _ := o.node.base.Leaders.Current(); old != leader && old != "" {
+	if old, _, _ := o.node.fullNode.Leaders.Current(); old != leader && old != "" {
 		for _, m := range o.node.raft.Members() {
 			if string(m.ID) == old && m.Heard && !m.Self {
-				o.node.base.Leaders.Record("", v.Term, now.Add(-m.LastHeard))
+				o.node.fullNode.Leaders.Record("", v.Term, now.Add(-m.LastHeard))
 			}
 		}
 	}
-	o.node.base.Leaders.Record(leader, v.Term, now)
+	o.node.fullNode.Leaders.Record(leader, v.Term, now)
 	if leader == o.node.cfg.ID {
-		o.node.base.Leaders.SetReason(v.Term, o.node.recorder.ElectionCause())
+		o.node.fullNode.Leaders.SetReason(v.Term, o.node.recorder.ElectionCause())
 	}
-	o.node.base.Monitor.CheckNow()
+	o.node.fullNode.Monitor.CheckNow()
 	o.node.peerStatus.TriggerPoll()
 }
 
@@ -101,22 +101,22 @@ func (o loopObserver) Event(e replication.Event) {
 	case replication.EventNacked:
 		withEvent(o.node.log.Error()).Str("leader", string(e.Peer)).
 			Msg("failed to reproduce the leader's block; not acknowledging any more blocks in this term")
-		o.node.base.Monitor.Note("refused", health.NewProblem(api.ReasonNondeterminism,
+		o.node.fullNode.Monitor.Note("refused", health.NewProblem(api.ReasonNondeterminism,
 			"this node computed a different result from the leader %s for block %d",
 			e.Peer, e.Ref.Height), execution.ProblemTTL)
 	case replication.EventSnapshotInstalled:
 		withEvent(o.node.log.Info()).Uint64("term", uint64(e.CTerm)).
 			Msg("installed snapshot; the local chain continues from this committed block")
 	case replication.EventPruned:
-		o.node.base.Installer.OnPruned(e.Ref.Height, string(e.Peer))
+		o.node.fullNode.Installer.OnPruned(e.Ref.Height, string(e.Peer))
 	case replication.EventNotReproduced:
-		o.node.base.Installer.OnNotReproduced(e.Ref,
+		o.node.fullNode.Installer.OnNotReproduced(e.Ref,
 			fmt.Errorf("block %d cannot be reproduced; %w", e.Ref.Height, statemachine.ErrNondeterministic))
 	case replication.EventRepaired:
 		withEvent(o.node.log.Warn()).Uint64("term", uint64(e.CTerm)).
 			Msg("corrupt local blocks were restored, or replaced by a later leader's blocks")
 	case replication.EventAlarm:
-		o.node.base.Monitor.CountAlarm(health.AlarmReplication)
+		o.node.fullNode.Monitor.CountAlarm(health.AlarmReplication)
 		withEvent(o.node.log.Error()).Msg(e.Detail)
 	}
 }

@@ -63,7 +63,7 @@ const fetchOverhead = 64
 
 func (p peerHandler) Fetch(q replication.Fetch) ([]replication.CertifiedBlock, error) {
 	blocks, err := peerapi.ReadChain(p.node.store, q, p.node.cfg.PeerLink().MaxPayloadBytes()-fetchOverhead)
-	p.node.base.Repairer.Report(err) // repair the local copy; the requester will try another node
+	p.node.fullNode.Repairer.Report(err) // repair the local copy; the requester will try another node
 	for i := range blocks {
 		blocks[i].Signature = p.node.engine.Signatures().At(blocks[i].Block.Header.Height)
 	}
@@ -94,7 +94,7 @@ func (p peerHandler) CommitTerm(ref replication.Ref) (core.Term, error) {
 }
 
 func (p peerHandler) Receipt(ctx context.Context, q peerapi.ReceiptQuery) (peerapi.ReceiptResponse, error) {
-	return p.node.base.History.ServeReceipt(ctx, q)
+	return p.node.fullNode.History.ServeReceipt(ctx, q)
 }
 
 func (p peerHandler) ReadIndex(ctx context.Context) (block.Height, error) {
@@ -131,7 +131,7 @@ func (p peerHandler) PeerUp(id string) {
 
 func (p peerHandler) PeerDown(id string) {
 	p.node.log.Debug().Str("peer", id).Msg("peer link down")
-	if p.node.base.Context().Err() == nil {
-		p.node.base.Go(func(ctx context.Context) { p.node.failures.ConnectionLost(ctx, id) })
+	if p.node.fullNode.Context().Err() == nil {
+		p.node.fullNode.Go(func(ctx context.Context) { p.node.failures.ConnectionLost(ctx, id) })
 	}
 }

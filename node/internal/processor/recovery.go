@@ -54,6 +54,6 @@ func (n *Node) checkRecovering() *api.Error {
 // F4).
 func (n *Node) watchSplitBrain(ctx context.Context) {
 	if err := n.agent.Watch(ctx); err != nil {
-		n.base.Fail(err)
+		n.fullNode.Fail(err)
 	}
 }

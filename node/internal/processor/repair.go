@@ -45,11 +45,11 @@ func (n *Node) repairBeforeStart(corruption *blockstore.CorruptionError) error {
 		genesis = block.Hash{} // block 0 is corrupt too; the missing block can be verified by its own hash
 	}
 	members := fastsync.NewMembers(link)
-	n.base.Repairer.Connect(nil, n.base.NewSyncClient(genesis, connectedPeers{link, members, n.cfg.Sync.Sources}))
+	n.fullNode.Repairer.Connect(nil, n.fullNode.NewSyncClient(genesis, connectedPeers{link, members, n.cfg.Sync.Sources}))
 	client := peerapi.NewClient(link, storedCluster{n.store}, n.metrics.malformed)
-	n.base.Repairer.SetMembers(repairMembers{client: client})
-	if !n.base.Repairer.RepairNow(n.base.Context(), corruption) {
-		err = errors.Join(corruption, n.base.Repairer.Failure())
+	n.fullNode.Repairer.SetMembers(repairMembers{client: client})
+	if !n.fullNode.Repairer.RepairNow(n.fullNode.Context(), corruption) {
+		err = errors.Join(corruption, n.fullNode.Repairer.Failure())
 	}
 	members.Close()
 	return errors.Join(err, link.Close())
@@ -66,7 +66,7 @@ func (c storedCluster) ClusterID() core.ClusterID {
 // startRepairLink starts a temporary peer link that serves no requests. It connects to the members of the stored
 // configuration, using their current keys. The caller must close it.
 func (n *Node) startRepairLink() (*peer.Link, error) {
-	link, err := peer.New(n.cfg.PeerLink(), peer.NoopHandler{}, n.base.Logger("peer"))
+	link, err := peer.New(n.cfg.PeerLink(), peer.NoopHandler{}, n.fullNode.Logger("peer"))
 	if err != nil {
 		return nil, fmt.Errorf("peer link: %w", err)
 	}

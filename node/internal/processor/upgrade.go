@@ -171,7 +171,7 @@ func (w *upgradeWatcher) advance(st *statemachine.State) (events []api.UpgradeEv
 func (n *Node) publishUpgradeEvents() {
 	events, pause := n.upgradeWatcher.advance(n.finals.State())
 	for i := range events {
-		n.base.Events.Publish(api.Event{Upgrade: &events[i]})
+		n.fullNode.Events.Publish(api.Event{Upgrade: &events[i]})
 		if events[i].Change == "activated" {
 			n.recorder.RecordUpgrade(&events[i], n.finals.State().TimeMs())
 		}

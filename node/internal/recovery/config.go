@@ -15,7 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
-// Config contains the node settings that a recovery needs. Obtain it from node.Config.Recovery.
+// Config contains the node settings that a recovery needs. Obtain it from processor.Config.Recovery.
 type Config struct {
 	settings.Sections
 	ID          string

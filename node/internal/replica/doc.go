@@ -20,7 +20,7 @@
 //	upstream          the latest cluster status, streamed from a processor
 //	follower          the target height; it fetches, verifies and executes blocks up to that height
 //	readIndexBatcher  the reads waiting for a read index from the leader, which share one request
-//	base.Base         the store, the final chain, reads, repair, catch-up and the API, as on a processor
+//	fullnode.Node     the store, the final chain, reads, repair, catch-up and the API, as on a processor
 //
 // # Data flow
 //

@@ -13,8 +13,8 @@ import (
 // Processors sends the replica's requests to the processors.
 type Processors = processorClient
 
-func (r *Replica) Base() *fullnode.Base   { return r.base }
-func (r *Replica) Processors() Processors { return processorClient{r} }
-func (r *Replica) Want(h block.Height)    { r.follower.raiseTargetHeight(h) }
+func (r *Replica) FullNode() *fullnode.Node { return r.fullNode }
+func (r *Replica) Processors() Processors   { return processorClient{r} }
+func (r *Replica) Want(h block.Height)      { r.follower.raiseTargetHeight(h) }
 
 func (r *Replica) CompareChains(ctx context.Context) { r.compareChains(ctx) }

@@ -34,7 +34,7 @@ const (
 // follower fetches and executes blocks until this replica's chain reaches the highest height known to be final.
 type follower struct {
 	chain    *execution.Follower
-	base     *fullnode.Base
+	fullNode *fullnode.Node
 	source   *fastsync.Client // downloads blocks and states
 	upstream *upstream
 	disputed *atomic.Bool // set while the processors say that this node's latest block is not on their chain
@@ -101,7 +101,7 @@ func (f *follower) run(ctx context.Context) {
 				return
 			case errors.Is(err, fastsync.ErrUntrusted), errors.Is(err, execution.ErrForked),
 				errors.Is(err, blockstore.ErrFailed), blockstore.IsStateUnusable(err):
-				f.base.Fail(err)
+				f.fullNode.Fail(err)
 				return
 			}
 			f.log.Debug().Err(err).Uint64("height", uint64(from)).Msg("failed to fetch the next block")
@@ -151,7 +151,7 @@ func (f *follower) applyBlock(ctx context.Context, b block.Final) (more bool, er
 		f.mu.Lock()
 		f.refused = b.Block.Header.Height
 		f.mu.Unlock()
-		f.base.Installer.OnNotReproduced(replication.Ref{Height: b.Block.Header.Height, Hash: b.Block.Hash()}, err)
+		f.fullNode.Installer.OnNotReproduced(replication.Ref{Height: b.Block.Header.Height, Hash: b.Block.Hash()}, err)
 		return false, nil
 	}
 	return true, err
@@ -175,15 +175,15 @@ func (f *follower) checkPruned(ctx context.Context, next block.Height) {
 	ctx, cancel := context.WithTimeout(ctx, indexTimeout)
 	defer cancel()
 	if s, err := f.upstream.reads.Status(ctx); err == nil && s.Base > next {
-		f.base.Installer.OnPruned(s.Base, "upstream")
+		f.fullNode.Installer.OnPruned(s.Base, "upstream")
 	}
 }
 
 // checkOutdated returns an error that explains why this binary cannot follow the chain any further, or nil if it can
 // (PROTOCOL U3).
 func (f *follower) checkOutdated() error {
-	err := f.base.CheckAppVersion()
-	if err != nil && !f.base.Executor.NeedsSnapshot(f.base.Final.State()) {
+	err := f.fullNode.CheckAppVersion()
+	if err != nil && !f.fullNode.Executor.NeedsSnapshot(f.fullNode.Final.State()) {
 		return fmt.Errorf("%w; replicas must be upgraded before the processors", err)
 	}
 	return err
@@ -206,7 +206,7 @@ func (f *follower) View() *replication.View {
 
 // Finalized implements execution.Observer.
 func (f *follower) Finalized(b *block.Block) {
-	f.base.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
+	f.fullNode.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
 }
 
 // Installed implements execution.Observer.

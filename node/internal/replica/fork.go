@@ -99,7 +99,7 @@ func (r *Replica) compare(ctx context.Context, url string, local *statemachine.S
 	case err != nil:
 		return agreementUnknown
 	case reportsFork(status.Problems): // the upstream node is a replica whose latest block has been undone
-		if hash, err := r.base.Final.HashAt(status.Height); err == nil && hash == status.TipHash {
+		if hash, err := r.fullNode.Final.HashAt(status.Height); err == nil && hash == status.TipHash {
 			return agreementForked
 		}
 		return agreementUnknown
@@ -137,7 +137,7 @@ func (r *Replica) compare(ctx context.Context, url string, local *statemachine.S
 
 // conflictsWith reports whether this replica stores a block at height h whose hash differs from hash.
 func (r *Replica) conflictsWith(h block.Height, hash block.Hash) bool {
-	local, err := r.base.Final.HashAt(h)
+	local, err := r.fullNode.Final.HashAt(h)
 	return err == nil && h > 0 && local != hash
 }
 

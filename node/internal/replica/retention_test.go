@@ -18,7 +18,7 @@ func TestReplicaStoresRetentionClock(t *testing.T) {
 		r := w.start(cfg)
 		w.ready(r)
 		clock.Jump(24 * time.Hour)
-		ahead := func() time.Duration { return time.Until(time.UnixMilli(r.Base().Store.RetentionTime())) }
+		ahead := func() time.Duration { return time.Until(time.UnixMilli(r.FullNode().Store.RetentionTime())) }
 		w.until("the stored time has gained on the true time", func() bool { return ahead() > 0 })
 		if ahead() > time.Hour {
 			t.Errorf("the stored time is %v ahead", ahead())

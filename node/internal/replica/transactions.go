@@ -23,7 +23,7 @@ func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 
 // SubmitAll parses transactions that were created in this process, and passes them to [Replica.SubmitParsed].
 func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
-	return r.SubmitParsed(ctx, r.base.Executor.ParseRequest(txs), wait)
+	return r.SubmitParsed(ctx, r.fullNode.Executor.ParseRequest(txs), wait)
 }
 
 // SubmitParsed implements server.Submitter. It refuses transactions that are unreadable or not signed for this chain,
@@ -37,7 +37,7 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []statemachine.ParseResu
 	compare := sync.OnceValue(func() agreement { return r.compareChains(ctx) })
 	// This binary cannot execute new blocks, so return existing receipts and send the client to another node for the
 	// rest (PROTOCOL U12).
-	if other := execution.CheckCanExecute(r.base.Executor, r.base.Final.State()); other != nil {
+	if other := execution.CheckCanExecute(r.fullNode.Executor, r.fullNode.Final.State()); other != nil {
 		for i, p := range txs {
 			out[i].Err = other
 			if receipt, err := r.confirmedReceipt(ctx, p.Raw, compare); err == nil {
@@ -96,10 +96,10 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []statemachine.ParseResu
 // storesPrunedReceipt reports whether this replica stores a receipt for tx that a processor has pruned.
 func (r *Replica) storesPrunedReceipt(tx *block.Tx) bool {
 	prunedBelow := r.upstream.view().prunedBelow
-	if prunedBelow <= max(r.base.Store.Base(), 1) {
+	if prunedBelow <= max(r.fullNode.Store.Base(), 1) {
 		return false
 	}
-	receipt, stored, err := r.base.Final.Receipt(tx.Hash())
+	receipt, stored, err := r.fullNode.Final.Receipt(tx.Hash())
 	return err == nil && stored && receipt.Height < prunedBelow
 }
 
@@ -107,7 +107,7 @@ func (r *Replica) storesPrunedReceipt(tx *block.Tx) bool {
 // processors' chain. It returns [apierror.ReceiptGone] if there is no such receipt or if a recovery may have undone it,
 // and [apierror.UnknownOutcome] if a retry may succeed.
 func (r *Replica) confirmedReceipt(ctx context.Context, tx *block.Tx, compare func() agreement) (api.Receipt, error) {
-	if _, stored, err := r.base.Final.Receipt(tx.Hash()); err == nil && !stored {
+	if _, stored, err := r.fullNode.Final.Receipt(tx.Hash()); err == nil && !stored {
 		return api.Receipt{}, apierror.ReceiptGone()
 	}
 	switch compare() {
@@ -126,7 +126,7 @@ func (r *Replica) confirmedReceipt(ctx context.Context, tx *block.Tx, compare fu
 // local receipt if the two match.
 func (r *Replica) verifyReceipt(ctx context.Context, got api.Receipt) (api.Receipt, error) {
 	r.follower.raiseTargetHeight(got.Height)
-	if _, err := r.base.Final.AwaitExecuted(ctx, r.base.Executor, got.Height); err != nil {
+	if _, err := r.fullNode.Final.AwaitExecuted(ctx, r.fullNode.Executor, got.Height); err != nil {
 		return api.Receipt{}, apierror.UnknownOutcome()
 	}
 	local, found, err := r.Receipt(ctx, got.Hash)
@@ -151,7 +151,7 @@ func (r *Replica) verifyKeyUsed(ctx context.Context, tx *statemachine.Tx, got *a
 		return apierror.UnknownOutcome()
 	}
 	r.follower.raiseTargetHeight(got.Height)
-	st, err := r.base.Final.AwaitExecuted(ctx, r.base.Executor, got.Height)
+	st, err := r.fullNode.Final.AwaitExecuted(ctx, r.fullNode.Executor, got.Height)
 	if err != nil || r.CheckFork() != nil {
 		return apierror.UnknownOutcome()
 	}

@@ -41,10 +41,10 @@ func TestNoStateAboveTheTrustedBlock(t *testing.T) {
 			cfg.Sync.Pin = blocks[pin]
 			r := w.start(cfg)
 			w.until("it has caught up", func() bool {
-				return r.Base().Store.Committed().Height == 25
+				return r.FullNode().Store.Committed().Height == 25
 			})
-			if err := r.CheckExecuted(25); err != nil || (r.Base().Final.InstallCount() > 0) != installs {
-				t.Errorf("pin %d: %d installs, %v", pin, r.Base().Final.InstallCount(), err)
+			if err := r.CheckExecuted(25); err != nil || (r.FullNode().Final.InstallCount() > 0) != installs {
+				t.Errorf("pin %d: %d installs, %v", pin, r.FullNode().Final.InstallCount(), err)
 			}
 		}
 	})
@@ -58,7 +58,7 @@ func TestDirWithInstalledSnapshot(t *testing.T) {
 		cfg := w.config("replica")
 		r := w.start(cfg)
 		w.until("it has all blocks", func() bool {
-			return r.Base().Store.Committed().Height == 25 && r.Base().Store.Base() <= 1
+			return r.FullNode().Store.Committed().Height == 25 && r.FullNode().Store.Base() <= 1
 		})
 		cfg.Sync.Mode = settings.ModeBlock
 		for i, step := range []struct {
@@ -87,7 +87,7 @@ func TestForeignDirectoryIsRefused(t *testing.T) {
 		cfg := w.config("replica")
 		cfg.Sync.Pin = settings.Pin{Height: 1, Hash: w.pay().BlockHash.String()}
 		r := w.start(cfg)
-		w.until("it has the block", func() bool { return r.Base().Store.Committed().Height == 1 })
+		w.until("it has the block", func() bool { return r.FullNode().Store.Committed().Height == 1 })
 		r.stop()
 		open := func() error {
 			r, err := replica.New(cfg)

@@ -210,20 +210,20 @@ func (r *Replica) handleEvent(e api.Event) {
 		r.onViewChanged(v)
 		r.follower.raiseTargetHeight(v.highest)
 	case e.TxFailed != nil:
-		r.base.Events.Offer(e)
+		r.fullNode.Events.Offer(e)
 	default:
-		r.base.Events.Publish(e)
+		r.fullNode.Events.Publish(e)
 	}
 }
 
 // onViewChanged updates the leader history, the health monitor and the cluster watchers after a new view has arrived.
 func (r *Replica) onViewChanged(v *clusterView) {
-	r.base.Leaders.Record(v.Leader, core.Term(v.Term), v.at)
+	r.fullNode.Leaders.Record(v.Leader, core.Term(v.Term), v.at)
 	for _, m := range v.Members {
-		r.base.Leaders.SetReason(core.Term(m.Term), m.LeaderReason)
+		r.fullNode.Leaders.SetReason(core.Term(m.Term), m.LeaderReason)
 	}
-	if _, cutOff := health.FindProblem(r.base.Monitor.Problems(), api.ReasonIsolated); cutOff {
-		r.base.Monitor.CheckNow()
+	if _, cutOff := health.FindProblem(r.fullNode.Monitor.Problems(), api.ReasonIsolated); cutOff {
+		r.fullNode.Monitor.CheckNow()
 	}
 	if r.watchers.Active() {
 		c := r.Cluster()

@@ -23,7 +23,7 @@ func TestVerifyWithCheckpointBelowBase(t *testing.T) {
 	}
 	w.until("the block is pruned", func() bool {
 		w.pay()
-		return r.Base().Store.Base() > s.Height()
+		return r.FullNode().Store.Base() > s.Height()
 	})
 	r.stop()
 

@@ -15,9 +15,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	membership "github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
@@ -33,7 +33,7 @@ func TestOldNodeKeyAfterRemove(t *testing.T) { mustHaveNoProblems(t, oldKeyAfter
 
 // replaceNodeKey replaces a follower's node key, like `member replace` without a host argument. It returns the
 // follower's previous config, which contains the revoked key.
-func (p *testCluster) replaceNodeKey(m *machine) (old node.Config) {
+func (p *testCluster) replaceNodeKey(m *machine) (old processor.Config) {
 	p.t.Helper()
 	old = *m.config
 	p.shutDown(m)
@@ -55,7 +55,7 @@ func (p *testCluster) replaceNodeKey(m *machine) (old node.Config) {
 }
 
 // restoreFiles wipes both of a machine's directories and gives it the given config and keys.
-func (p *testCluster) restoreFiles(m *machine, files node.Config) {
+func (p *testCluster) restoreFiles(m *machine, files processor.Config) {
 	lose(m)
 	_ = errors.Join(m.disk.RemoveAll(metaDir), m.disk.MkdirAll(metaDir, 0)) // cannot fail
 	*m.config = files
@@ -74,7 +74,7 @@ func (noCounter) Inc() {}
 
 // connect starts a bare peer link with the given config, using the address of machine at. That machine must be
 // stopped.
-func (p *testCluster) connect(files node.Config, at *machine, h peer.Handler) (_ *peer.Link, end func()) {
+func (p *testCluster) connect(files processor.Config, at *machine, h peer.Handler) (_ *peer.Link, end func()) {
 	p.t.Helper()
 	host := p.net.NewHost(at.id, at.addr)
 	files.Machine.Net = host
@@ -91,7 +91,7 @@ func (p *testCluster) connect(files node.Config, at *machine, h peer.Handler) (_
 
 // getsKey reports whether a peer that connects with the given config can obtain the latest processor key by requesting
 // it from machine from.
-func (p *testCluster) getsKey(files node.Config, at, from *machine) bool {
+func (p *testCluster) getsKey(files processor.Config, at, from *machine) bool {
 	p.t.Helper()
 	link, end := p.connect(files, at, peer.NoopHandler{})
 	defer end()

@@ -21,10 +21,11 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/parallel"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
+	"github.com/baton-ha/baton/node/internal/fullnode"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/localnet/checker"
@@ -118,17 +119,17 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	c.index = o.Index
-	processor := newKey(o.Seed, 1, 0)
+	processorKey := newKey(o.Seed, 1, 0)
 	c.root = newKey(o.Seed, 1, 1)
 	c.genesis = &chain.Genesis{
 		ChainID: chainID, ChainVersion: firstVersion, Created: time.Now().UTC(),
-		Processor: chain.Processor{PublicKey: chain.PublicKey(publicKey(processor))},
+		Processor: chain.Processor{PublicKey: chain.PublicKey(publicKey(processorKey))},
 		Root:      chain.SignerSet{Quorum: 1, PublicKeys: []chain.PublicKey{chain.PublicKey(publicKey(c.root))}},
 		Balances:  map[chain.PublicKey]map[string]chain.Amount{},
 	}
 	if o.App != nil {
 		c.genesis = o.App.Genesis
-		processor = o.App.Processor
+		processorKey = o.App.Processor
 	}
 	for text, amount := range fund {
 		key, err := chain.ParsePublicKey(text)
@@ -153,8 +154,8 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 		peers = append(peers, peer.Peer{ID: m.id, Addr: m.peerAddr(), PublicKey: publicKey(newKey(o.Seed, 3, i))})
 	}
 	for i, m := range c.machines {
-		cfg := node.DefaultConfig()
-		cfg.ID, cfg.DataDir, cfg.MetaDir, cfg.Genesis, cfg.ProcessorKey = m.id, dataDir, metaDir, c.genesis, processor
+		cfg := processor.DefaultConfig()
+		cfg.ID, cfg.DataDir, cfg.MetaDir, cfg.Genesis, cfg.ProcessorKey = m.id, dataDir, metaDir, c.genesis, processorKey
 		cfg.NodeKey = newKey(o.Seed, 3, i)
 		cfg.Peers = peers
 		cfg.Election.MaxVoters = o.Plan.Nodes
@@ -227,23 +228,23 @@ func (c *cluster) smallLimits(s *settings.Sections) {
 
 // configure returns cfg with the application versions and the simulated network, disk, clock, random source and workers
 // of this process.
-func (p *process) configure(cfg node.Config) node.Config {
+func (p *process) configure(cfg processor.Config) processor.Config {
 	cfg.Apps = p.apps
-	cfg.Machine = node.Machine{
+	cfg.Machine = fullnode.Machine{
 		Net: p.host, Disk: p.disk, Clock: p.clock, Rand: newRandom(p.m.random, p.number).int64N, Workers: p.m.workers,
 	}
 	return cfg
 }
 
-func (c *cluster) openNode(p *process, cfg node.Config) (server, error) {
+func (c *cluster) openNode(p *process, cfg processor.Config) (server, error) {
 	cfg = p.configure(cfg)
 	cfg.Apps, cfg.Machine.WrapArchive = p.wrapApps(), p.m.wrapArchive
 	cfg.Trace = trace.New(p, cfg.Logger)
 	cfg.Trace.SetClock(c.traceTime, func(i core.Instant) time.Duration {
 		return time.Duration(p.clock.Peek().Mono - i.Mono)
 	})
-	c.breakRules(&cfg) // Some rules already apply during node.New.
-	n, err := node.New(cfg)
+	c.breakRules(&cfg) // Some rules already apply during processor.New.
+	n, err := processor.New(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -265,7 +266,7 @@ func (c *cluster) openNode(p *process, cfg node.Config) (server, error) {
 
 func (c *cluster) openReplica(p *process, i int, cfg replica.Config) (server, error) {
 	cfg.Apps = p.apps
-	cfg.Machine = node.Machine{Net: p.host, Disk: p.disk, Workers: p.m.workers, WrapArchive: p.m.wrapArchive}
+	cfg.Machine = fullnode.Machine{Net: p.host, Disk: p.disk, Workers: p.m.workers, WrapArchive: p.m.wrapArchive}
 	r, err := replica.New(cfg)
 	if err != nil {
 		return nil, err

@@ -9,8 +9,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/node/localnet/checker"
 )
@@ -23,7 +23,7 @@ const (
 // externalChain is the chain at the other end of a bridge, with the users who move funds across it. The methods are
 // documented on bridgesim.Chain.
 type externalChain interface {
-	Attach(n *node.Node, log zerolog.Logger) error
+	Attach(n *processor.Node, log zerolog.Logger) error
 	AttachRoles(r *replica.Replica, i int, dial dialFunc, log zerolog.Logger) (release func(), _ error)
 	StartUsers(ctx context.Context, api *client.Client, d time.Duration) error
 	StopUsers(ctx context.Context)

@@ -11,12 +11,12 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/parallel"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/node/localnet/checker"
 	"github.com/baton-ha/baton/node/test/sim/simulated"
@@ -31,8 +31,8 @@ type machine struct {
 	addr    netip.Addr
 	workers parallel.Workers
 	open    func(*process) (server, error)
-	config  *node.Config     // nil for a replica
-	history *checker.History // history of the cluster that the next process will belong to
+	config  *processor.Config // nil for a replica
+	history *checker.History  // history of the cluster that the next process will belong to
 	// startedIn is the history of the cluster that the latest process belongs to.
 	startedIn atomic.Pointer[checker.History]
 	// otherHistory is set while the machine's data directory contains blocks that the cluster lacks.
@@ -294,8 +294,8 @@ func (m *machine) server() server {
 
 // node returns the running node, or nil if there is none that can serve clients. It always returns nil on a replica's
 // machine.
-func (m *machine) node() *node.Node {
-	n, _ := m.server().(*node.Node)
+func (m *machine) node() *processor.Node {
+	n, _ := m.server().(*processor.Node)
 	return n
 }
 

@@ -10,9 +10,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/localnet/checker"
 )
 
@@ -44,7 +44,7 @@ type archiver struct {
 	chain *execution.FinalChain
 }
 
-func (c *cluster) attachArchiver(n *node.Node) error {
+func (c *cluster) attachArchiver(n *processor.Node) error {
 	n.FinalChain().KeepBlocksAbove(0)
 	return n.AddService(archiver{c, n.FinalChain()})
 }

@@ -3,8 +3,8 @@ package sim
 import (
 	"time"
 
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
 // restores are scenarios in which machines are restored from snapshots or backups. See recoveries for the format.
@@ -60,7 +60,7 @@ func restoreBesideOldCluster(p *testCluster, a, _, c *machine) {
 	link := files.PeerLink()
 	self := link.Self()
 	self.Addr = c.addr.String() + ":7010" // no old node knows this port
-	files.Peers = []node.Peer{self}
+	files.Peers = []peer.Peer{self}
 	p.restoreFiles(c, files)
 	origin := recovery.Origin{Addresses: []string{a.peerAddr()}}
 	p.refuses("F6", c, recovery.Options{Origin: &origin}, "has a leader")

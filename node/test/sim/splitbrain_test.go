@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
@@ -317,7 +317,7 @@ func TestHaltedNodeRefusesRevokedNodeKey(t *testing.T) {
 		lose(b, c)
 		p.forge(a, keyring.FromKey(a.config.ProcessorKey), recovery.NodeStatus{})
 		p.await("the node halts", func() bool { return a.haltReason() != "" })
-		connects := func(files node.Config) bool {
+		connects := func(files processor.Config) bool {
 			link, end := p.connect(files, c, peer.NoopHandler{})
 			defer end()
 			return p.waitUntil(3*time.Second, func() bool { return slices.Contains(link.Connected(), a.id) })

@@ -19,7 +19,7 @@ const Balance = "1000000"
 // AccountNames returns the names of the funded accounts.
 func AccountNames() []string { return []string{"alice", "bob"} }
 
-// workerName is the name of the account that signs for an application's node.Worker.
+// workerName is the name of the account that signs for an application's chain.Worker.
 const workerName = "worker"
 
 // accountKey derives a key from a name, so that the accounts are the same in every run. apptest derives the same keys.

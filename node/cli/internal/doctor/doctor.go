@@ -18,11 +18,11 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/config/shellquote"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/cli/internal/host"
 	"github.com/baton-ha/baton/node/cli/internal/operator"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
@@ -127,7 +127,7 @@ func (d *Diagnosis) checkUpstream(ctx context.Context, n *operator.Node) {
 
 // checkLocalPorts checks that the local node, which is not running, would be able to listen on its ports.
 func (d *Diagnosis) checkLocalPorts(ctx context.Context, files *config.Node) {
-	c, hosts := files.Config, node.NewConfig(files).PeerLink().Hosts()
+	c, hosts := files.Config, processor.NewConfig(files).PeerLink().Hosts()
 	var errs []error
 	for _, addr := range []string{c.Listen, c.API.Listen} {
 		l, err := hosts.Listen(ctx, new(net.ListenConfig), addr)
@@ -151,7 +151,7 @@ func (d *Diagnosis) checkCluster(ctx context.Context, n *operator.Node, files *c
 		return
 	}
 	stopped := ""
-	notRunning := func(a operator.Response[adminapi.Diagnostics]) bool { return a.Error == node.NotRunning }
+	notRunning := func(a operator.Response[adminapi.Diagnostics]) bool { return a.Error == processor.NotRunning }
 	if slices.ContainsFunc(responses, notRunning) {
 		stopped = files.Config.ID
 		d.checkLocalPorts(ctx, files)

@@ -19,7 +19,7 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/shellquote"
-	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 // usedPaths returns the existing files that a node reads, and the directories to which it writes.
@@ -64,7 +64,7 @@ func listenAddrs(c *config.Config) []string {
 // configured to listen on an address that this machine does not have. The second check skips configs without a systemd
 // unit, because they may be meant for another machine.
 func checkAddresses(ctx context.Context, c *config.Config) error {
-	cfg := node.NewConfig(&config.Node{Config: c})
+	cfg := processor.NewConfig(&config.Node{Config: c})
 	hosts := cfg.PeerLink().Hosts()
 	for _, text := range c.Upstream {
 		if u, err := url.Parse(text); err == nil {

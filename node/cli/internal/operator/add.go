@@ -13,10 +13,10 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/provision"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
@@ -134,7 +134,7 @@ func (n *Node) writeFiles(opts provision.JoinOptions) ([]provision.JoinResult, e
 	if err != nil {
 		return nil, err
 	}
-	like := node.NewConfig(&config.Node{Config: cfg})
+	like := processor.NewConfig(&config.Node{Config: cfg})
 	stored, err := like.PeersFile().Latest(like.DataDir, like.Peers)
 	if err != nil {
 		return nil, err

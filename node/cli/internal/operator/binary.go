@@ -11,9 +11,9 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 // Binary describes this executable: its name, and the application versions and modules that it contains.
@@ -178,8 +178,8 @@ func (b *Binary) ResolveGenesisHash(g *chain.Genesis, text string) (block.Hash, 
 
 // withStoredPeers returns the node's configuration, with the peers replaced by the latest membership that the node has
 // stored. The config file itself may be outdated.
-func withStoredPeers(files *config.Node) node.Config {
-	cfg := node.NewConfig(files)
+func withStoredPeers(files *config.Node) processor.Config {
+	cfg := processor.NewConfig(files)
 	if stored, err := cfg.PeersFile().Read(); err == nil { // ignore errors: `run` reports an unreadable file
 		cfg.Peers = stored.Contacts(cfg.PeerLink())
 	}

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/cli/internal/host"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -46,9 +46,9 @@ func (n *Node) Bootstrap(ctx context.Context, veto error) (*BootstrapResult, err
 	if files.Config.IsReplica() {
 		return nil, errReplica
 	}
-	cfg := node.NewConfig(files)
+	cfg := processor.NewConfig(files)
 	if veto == nil && files.ChainStarted { // a running node may have read its key file before it was marked
-		veto = fmt.Errorf("%w: %s records that the chain has started", node.ErrChainExists,
+		veto = fmt.Errorf("%w: %s records that the chain has started", processor.ErrChainExists,
 			files.Config.Paths().ProcessorKey)
 	}
 	if err = veto; err == nil {
@@ -92,7 +92,7 @@ func (n *Node) awaitCluster(ctx context.Context, permitted bool) bool {
 }
 
 // hasOtherChain reports whether the data directory is known to belong to a different genesis file than the config's.
-func (n *Node) hasOtherChain(ctx context.Context, cfg *node.Config) bool {
+func (n *Node) hasOtherChain(ctx context.Context, cfg *processor.Config) bool {
 	want, err := n.Binary.GenesisHash(cfg.Genesis, StoppedDir(cfg.DataDir))
 	stored := readStoredChain(ctx, cfg.DataDir, [32]byte{})
 	if !stored.running {
@@ -102,7 +102,7 @@ func (n *Node) hasOtherChain(ctx context.Context, cfg *node.Config) bool {
 }
 
 // clusterExists reports whether a running member, or the data directory of this node, belongs to a cluster.
-func (n *Node) clusterExists(ctx context.Context, cfg *node.Config) bool {
+func (n *Node) clusterExists(ctx context.Context, cfg *processor.Config) bool {
 	if view, err := n.ClusterStatus(ctx); err == nil && view.ConfigVersion > 0 {
 		return true
 	}
@@ -112,14 +112,14 @@ func (n *Node) clusterExists(ctx context.Context, cfg *node.Config) bool {
 
 // permitBootstrap asks the running node to authorize the bootstrap. If this node is stopped and is the one that
 // proposes the first configuration, permitBootstrap writes the permission to its data directory instead.
-func (n *Node) permitBootstrap(ctx context.Context, cfg *node.Config) error {
+func (n *Node) permitBootstrap(ctx context.Context, cfg *processor.Config) error {
 	proposer := cfg.InitialMembers()[0]
 	for end := time.Now().Add(min(bootstrapWait, n.Timeout)); ; {
 		err := n.Call(ctx, http.MethodPost, "/bootstrap", nil, &struct{}{})
 		stopped := errors.Is(err, admin.ErrNoNode)
 		if stopped && proposer == cfg.ID {
 			if view, err := n.ClusterStatus(ctx); err == nil && health.BootstrapBlocker(view) != "" {
-				return fmt.Errorf("%w: %s", node.ErrChainExists, health.BootstrapBlocker(view))
+				return fmt.Errorf("%w: %s", processor.ErrChainExists, health.BootstrapBlocker(view))
 			}
 			return errors.Join(cfg.PermitBootstrap(), host.RestoreOwner(cfg.DataDir))
 		}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
@@ -46,7 +46,7 @@ func (n *Node) compareWithCluster(ctx context.Context, files *config.Node, genes
 		case a.ID == cfg.ID && a.Value != nil && a.Value.Tokens != local.Tokens:
 			texts = []string{"the api.auth file has changed: run `baton reload`"}
 		case a.ID == cfg.ID:
-		case a.Error == node.KeyRefused:
+		case a.Error == processor.KeyRefused:
 			texts = []string{"the key of this node is refused: the node was removed or replaced, or has not been " +
 				"added yet"}
 		case a.Value != nil:

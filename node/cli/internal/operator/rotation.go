@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client/keyfile"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
@@ -79,7 +79,7 @@ func (b *Binary) CurrentKeyFile(configFile string) ([]byte, block.Key, error) {
 		return nil, block.Key{}, fmt.Errorf("%s is a replica and has no keys: use the config of a processor",
 			files.Config.ID)
 	}
-	ring, err := keyring.Open(node.NewConfig(files).KeyRing())
+	ring, err := keyring.Open(processor.NewConfig(files).KeyRing())
 	if err != nil {
 		return nil, block.Key{}, err
 	}

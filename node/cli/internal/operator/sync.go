@@ -11,9 +11,9 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/shellquote"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -178,6 +178,6 @@ func hasFormed(cfg *config.Config, stored cluster.StoredPeers) bool {
 // readStoredPeers reads the member list in meta_dir. It does not open the data directory, whose lock could keep the
 // node from starting.
 func readStoredPeers(cfg *config.Config) (cluster.StoredPeers, error) {
-	like := node.NewConfig(&config.Node{Config: cfg})
+	like := processor.NewConfig(&config.Node{Config: cfg})
 	return like.PeersFile().Read()
 }

@@ -14,14 +14,14 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/cli/internal/host"
 	"github.com/baton-ha/baton/node/cli/internal/operator"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Node contains the setters that *node.Node and *node.Replica both support while running.
+// Node contains the setters that *processor.Node and *replica.Replica both support while running.
 type Node interface {
 	SetRateLimit(perSecond, burst int)
 	SetTokens(tokens settings.Tokens)
@@ -85,7 +85,7 @@ func (r *Reloader) Apply(n Node) (adminapi.ReloadResult, error) {
 	if d.markApplied("log.level") {
 		r.log.SetLevel(c.Log.Level)
 	}
-	if processor, ok := n.(*node.Node); ok {
+	if processor, ok := n.(*processor.Node); ok {
 		if err := r.applyToProcessor(processor, d, next); err != nil {
 			return none, err
 		}
@@ -123,8 +123,8 @@ func (r *Reloader) Apply(n Node) (adminapi.ReloadResult, error) {
 }
 
 // applyToProcessor applies the settings that only a processor can change.
-func (r *Reloader) applyToProcessor(n *node.Node, d *configDiff, next *config.Node) error {
-	cfg := node.NewConfig(next)
+func (r *Reloader) applyToProcessor(n *processor.Node, d *configDiff, next *config.Node) error {
+	cfg := processor.NewConfig(next)
 	if d.unapplied["peers"] {
 		if err := n.SetPeers(cfg.Peers); err == nil {
 			d.markApplied("peers")

@@ -47,7 +47,7 @@ type Config struct {
 	Store *blockstore.Store
 	// Signers contains the block-signing keys listed in the genesis file.
 	Signers block.Signers
-	// Genesis rebuilds block 0 from the genesis file. It is implemented by *fullnode.Base.
+	// Genesis rebuilds block 0 from the genesis file. It is implemented by *fullnode.Node.
 	Genesis interface{ MakeGenesis() (*block.Block, error) }
 	Logger  zerolog.Logger
 }

@@ -23,12 +23,12 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/modules/index/indextest"
 	"github.com/baton-ha/baton/node/modules/index/internal/postgres"
 )
@@ -157,7 +157,7 @@ func TestSeveralBatches(t *testing.T) {
 		w.awaitProblem(x, api.ReasonIndex, "out of order")
 		app.broken.Store(false)
 		w.audit()
-	}, func(cfg *node.Config) { cfg.Limits.GrowthRate = 0 })
+	}, func(cfg *processor.Config) { cfg.Limits.GrowthRate = 0 })
 }
 
 // A writer that freezes in the middle of a transaction does not lock out other writers (X2).
@@ -336,7 +336,7 @@ func TestDatabaseFails(t *testing.T) {
 }
 
 // pruning makes a node keep only the blocks of its checkpoints, a few hundred, however fast the machine is.
-func pruning(cfg *node.Config) {
+func pruning(cfg *processor.Config) {
 	cfg.Retention = settings.UnsafeRetention(time.Millisecond)
 	cfg.State.Keep = 30
 }

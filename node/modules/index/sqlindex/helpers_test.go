@@ -20,10 +20,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/node/modules/index/indextest"
 	"github.com/baton-ha/baton/node/modules/index/internal/postgres"
@@ -93,7 +93,7 @@ type Cluster interface {
 }
 
 var (
-	NewCluster   func(t *testing.T, app chain.App, tune func(*node.Config)) Cluster
+	NewCluster   func(t *testing.T, app chain.App, tune func(*processor.Config)) Cluster
 	AccountNamed func(name string) chain.PublicKey
 	KeyNamed     func(name string) ed25519.PrivateKey
 )
@@ -104,7 +104,7 @@ type testEnv struct {
 	t        *testing.T
 	db       string
 	postgres *indextest.Postgres // nil for SQLite
-	first    node.Config
+	first    processor.Config
 }
 
 func long(t *testing.T) {
@@ -115,7 +115,7 @@ func long(t *testing.T) {
 }
 
 // onBoth runs a test with SQLite and with PostgreSQL.
-func onBoth(t *testing.T, test func(w *testEnv), tune ...func(*node.Config)) {
+func onBoth(t *testing.T, test func(w *testEnv), tune ...func(*processor.Config)) {
 	t.Helper()
 	t.Parallel()
 	t.Run("sqlite", func(t *testing.T) {
@@ -129,11 +129,11 @@ func onBoth(t *testing.T, test func(w *testEnv), tune ...func(*node.Config)) {
 	})
 }
 
-func newEnv(t *testing.T, postgres *indextest.Postgres, tune ...func(*node.Config)) *testEnv {
+func newEnv(t *testing.T, postgres *indextest.Postgres, tune ...func(*processor.Config)) *testEnv {
 	t.Helper()
 	w := &testEnv{t: t, postgres: postgres}
 	w.db = w.newDatabase()
-	w.Cluster = NewCluster(t, newBank(), func(cfg *node.Config) {
+	w.Cluster = NewCluster(t, newBank(), func(cfg *processor.Config) {
 		cfg.Sync.Listen = w.freeAddr(cfg.API.Listen)
 		cfg.State.CheckpointBlocks = 10
 		for _, change := range tune {

@@ -16,10 +16,10 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/modules/index/indextest"
 )
 
@@ -63,7 +63,7 @@ func (w *testEnv) prunedHistory() (base block.Height) {
 	})
 	w.Stop(0)
 	w.first.Retention = settings.Retention{}
-	n, err := node.New(w.first)
+	n, err := processor.New(w.first)
 	w.must(err)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 const largest = "115792089237316195423570985008687907853269984665640564039457584007913129639935"
@@ -202,7 +202,7 @@ func TestOtherNodesRespond(t *testing.T) {
 		w.awaitProblem(reader, api.ReasonIndex, "the index database")
 		writer := w.start("writer")
 		w.awaitHealth(reader)
-		other := newEnv(w.t, nil, func(cfg *node.Config) { cfg.Genesis.TxAccesses = 12345 })
+		other := newEnv(w.t, nil, func(cfg *processor.Config) { cfg.Genesis.TxAccesses = 12345 })
 		plain := w.start("plain", passing())
 		foreign := other.start("foreign")
 		gateway := w.start("gateway", passing("http://"+w.freeAddr(w.first.API.Listen), plain.url, reader.url))

@@ -1,4 +1,4 @@
-// Package faultmachine provides a node.Machine whose clock and disk faults are controlled by the chaos tests. Only
+// Package faultmachine provides a fullnode.Machine whose clock and disk faults are controlled by the chaos tests. Only
 // builds with the `faults` tag use it.
 //
 // Each of these environment variables contains the path of a control file, which may be changed at any time:
@@ -12,12 +12,12 @@ package faultmachine
 import (
 	"os"
 
-	"github.com/baton-ha/baton/node"
+	"github.com/baton-ha/baton/node/internal/fullnode"
 )
 
 // FromEnv returns the machine that the environment variables describe.
-func FromEnv() node.Machine {
-	var m node.Machine
+func FromEnv() fullnode.Machine {
+	var m fullnode.Machine
 	if path := os.Getenv("BATON_CLOCK"); path != "" {
 		m.Clock = newClock(path)
 	}

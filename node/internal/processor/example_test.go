@@ -1,4 +1,4 @@
-package node_test
+package processor_test
 
 import (
 	"context"
@@ -9,9 +9,9 @@ import (
 	"os"
 	"time"
 
-	"github.com/baton-ha/baton/node"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 // counter returns a minimal application that keeps a running total for each sender.
@@ -40,7 +40,7 @@ func total(stored []byte) uint64 {
 	return binary.BigEndian.Uint64(stored)
 }
 
-// Example embeds a node with its own application: a chain on one machine, one transaction and one read. A cluster
+// This example runs a processor with its own application: a chain on one machine, one transaction and one read. A cluster
 // differs only in its list of peers.
 func Example() {
 	dir, err := os.MkdirTemp("", "counter")
@@ -49,21 +49,21 @@ func Example() {
 		return
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	processor := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	var pub chain.PublicKey
-	copy(pub[:], processor.Public().(ed25519.PublicKey))
+	copy(pub[:], key.Public().(ed25519.PublicKey))
 
-	cfg := node.DefaultConfig()
+	cfg := processor.DefaultConfig()
 	cfg.ID, cfg.DataDir, cfg.MetaDir = "only", dir, dir
 	cfg.Apps = []chain.App{counter()}
-	cfg.ProcessorKey = processor
+	cfg.ProcessorKey = key
 	cfg.Genesis = &chain.Genesis{
 		ChainID: "count", ChainVersion: counter().Version, Created: time.Unix(0, 0).UTC(),
 		Processor: chain.Processor{PublicKey: pub},
 	}
 	cfg.Election.MaxVoters = 1 // this node runs alone
 	cfg.Listen = "127.0.0.1:0"
-	cfg.NodeKey = processor
+	cfg.NodeKey = key
 	cfg.API.Listen = "127.0.0.1:0"
 
 	// Do this only before the first start. Without this permission, a node with an empty data directory waits instead
@@ -72,7 +72,7 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
-	n, err := node.New(cfg)
+	n, err := processor.New(cfg)
 	if err != nil {
 		fmt.Println(err)
 		return

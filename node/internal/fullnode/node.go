@@ -1,10 +1,3 @@
-// Package fullnode contains the components that processors and replicas share: the store, the executor, the final
-// chain, reads, repair, catch-up and the servers. A [Role] supplies new blocks. A processor (package processor) gets
-// them through election and replication, and a replica (package replica) fetches the blocks that the processors have
-// signed.
-//
-// The owner of a Base calls Open, restores the final chain and calls Connect. It then calls StartTasks, Run, Drain and
-// Stop, in that order, and finally closes Store. Applications need only [Config] and the methods of [Backend].
 package fullnode
 
 import (
@@ -45,9 +38,9 @@ import (
 // ErrKilled is returned by Run after Kill.
 var ErrKilled = errors.New("the node was killed")
 
-// Base holds the components that every node has, whether it is a processor or a replica. Its fields do not change once
+// Node holds the components that every node has, whether it is a processor or a replica. Its fields do not change once
 // it is running.
-type Base struct {
+type Node struct {
 	// These fields are set by Open.
 	Backend  *Backend
 	Store    *blockstore.Store
@@ -118,165 +111,165 @@ type Role struct {
 	Blocks, Snapshots *fastsync.Client
 }
 
-// Open opens the data directory. cfg must be valid, and the returned Base keeps a reference to it.
-func Open(cfg *Config, files FDLimits) (_ *Base, err error) {
-	b := &Base{
+// Open opens the data directory. cfg must be valid, and the returned Node keeps a reference to it.
+func Open(cfg *Config, files FDLimits) (_ *Node, err error) {
+	n := &Node{
 		Leaders: cluster.NewLeaderHistory(time.Now()), Metrics: prometheus.NewRegistry(),
 		cfg: cfg, files: files,
 		started: make(chan struct{}), fatal: make(chan error, 1),
 	}
-	b.Backend = &Backend{base: b}
-	b.Monitor = health.NewMonitor(cfg.Logger, b.Metrics)
+	n.Backend = &Backend{node: n}
+	n.Monitor = health.NewMonitor(cfg.Logger, n.Metrics)
 	if d := cfg.LastCrash; !d.Time.IsZero() {
-		b.Monitor.Note("", d.Problem(), time.Until(d.Time.Add(execution.ProblemTTL)))
+		n.Monitor.Note("", d.Problem(), time.Until(d.Time.Add(execution.ProblemTTL)))
 	}
-	if b.Executor, err = cfg.NewExecutor(); err != nil {
+	if n.Executor, err = cfg.NewExecutor(); err != nil {
 		return nil, err
 	}
-	b.Fingerprints = b.Executor.Fingerprints()
-	b.Store, err = blockstore.Open(blockstore.Options{
+	n.Fingerprints = n.Executor.Fingerprints()
+	n.Store, err = blockstore.Open(blockstore.Options{
 		Dir: cfg.DataDir, FS: cfg.Machine.Disk, CacheBytes: int64(cfg.Limits.StoreCacheBytes), OpenFiles: files.Store,
-		Fatal: b.Fail, Logger: cfg.Logger,
+		Fatal: n.Fail, Logger: cfg.Logger,
 	})
 	if err != nil {
-		return nil, b.WrapDirError(err)
+		return nil, n.WrapDirError(err)
 	}
-	b.sizeStateCache()
-	b.warnIfNoBlockZero()
+	n.sizeStateCache()
+	n.warnIfNoBlockZero()
 	if cfg.Retention.UnsafeNoMinimum {
 		cfg.Logger.Warn().Stringer("period", cfg.Retention.Period.Std()).
 			Msg("using an unsafe retention period that is meant only for tests")
 	}
-	b.Repairer = repair.New(repair.Config{
-		Store: b.Store, Signers: cfg.Genesis.Signers(), Genesis: b, Logger: cfg.Logger,
+	n.Repairer = repair.New(repair.Config{
+		Store: n.Store, Signers: cfg.Genesis.Signers(), Genesis: n, Logger: cfg.Logger,
 	})
-	b.ctx, b.cancel = context.WithCancel(context.Background())
-	return b, nil
+	n.ctx, n.cancel = context.WithCancel(context.Background())
+	return n, nil
 }
 
 // sizeStateCache determines and logs the size of the state cache. It stores the size in the config, so that the cache
 // of a snapshot that is installed later has the same size.
-func (b *Base) sizeStateCache() {
-	bytes, source := b.cfg.Limits.StateCache()
-	b.cfg.Limits.StateCacheBytes = bytes
-	b.cfg.Logger.Info().Int("mib", bytes>>20).Str("source", source).Msg("state cache size")
+func (n *Node) sizeStateCache() {
+	bytes, source := n.cfg.Limits.StateCache()
+	n.cfg.Limits.StateCacheBytes = bytes
+	n.cfg.Logger.Info().Int("mib", bytes>>20).Str("source", source).Msg("state cache size")
 }
 
 // warnIfNoBlockZero logs a warning if the genesis file has no valid "block0" section. It suggests a value only if
 // the directory contains committed blocks. An empty directory derives block 0 from the current Genesis function, which
 // may no longer produce the chain's real block 0.
-func (b *Base) warnIfNoBlockZero() {
-	source := b.Executor.GenesisSource()
-	if b.cfg.Genesis.BlockZero.Source == source {
+func (n *Node) warnIfNoBlockZero() {
+	source := n.Executor.GenesisSource()
+	if n.cfg.Genesis.BlockZero.Source == source {
 		return
 	}
 	advice := "add the section that `config check` prints on a node that has blocks"
-	if zero, _ := b.Store.GenesisFrom(source); zero != nil && b.Store.Committed().Height > 0 {
+	if zero, _ := n.Store.GenesisFrom(source); zero != nil && n.Store.Committed().Height > 0 {
 		advice = fmt.Sprintf(`set "block0": %v`,
 			chain.BlockZeroRecord{Source: source, StateRoot: zero.Header.StateRoot})
 	}
-	b.cfg.Logger.Warn().Msg("the genesis file has no valid block0 section, so an empty node cannot join after the " +
+	n.cfg.Logger.Warn().Msg("the genesis file has no valid block0 section, so an empty node cannot join after the " +
 		"application's Genesis function has changed; in every copy of the file, " + advice)
 }
 
 // WrapDirError wraps err with the path of the data directory. If the directory is a stale copy, it also suggests the
 // command that replaces it.
-func (b *Base) WrapDirError(err error) error {
+func (n *Node) WrapDirError(err error) error {
 	if errors.Is(err, driver.ErrStaleDir) {
 		err = fmt.Errorf("%w; %s", err, blockstore.ReinitHint)
 	}
-	return fmt.Errorf("data directory %s: %w", b.cfg.DataDir, err)
+	return fmt.Errorf("data directory %s: %w", n.cfg.DataDir, err)
 }
 
 // Logger returns a logger that tags each line with the given component name.
-func (b *Base) Logger(component string) zerolog.Logger {
-	return b.cfg.Logger.With().Str("component", component).Logger()
+func (n *Node) Logger(component string) zerolog.Logger {
+	return n.cfg.Logger.With().Str("component", component).Logger()
 }
 
 // MakeGenesis recomputes block 0, so that a corrupt copy can be repaired.
-func (b *Base) MakeGenesis() (*block.Block, error) { return b.Executor.BlockZero(nil) }
+func (n *Node) MakeGenesis() (*block.Block, error) { return n.Executor.BlockZero(nil) }
 
 // ExecutionConfig returns the execution settings for a node that neither votes nor signs. A processor adds its own
 // settings to the result.
-func (b *Base) ExecutionConfig(o execution.Observer) execution.Config {
+func (n *Node) ExecutionConfig(o execution.Observer) execution.Config {
 	return execution.Config{
-		ID: b.cfg.ID, Sections: b.cfg.Sections, Trusted: fastsync.TrustedBlockFromPin(b.cfg.Sync.Pin).Check,
-		MayObserve: true, Store: b.Store, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Observer: o,
-		Supervisor: b.cfg.Supervisor, Monitor: b.Monitor, Metrics: b.Metrics, Stopping: b.ctx.Done(),
-		Logger: b.cfg.Logger, Status: b.cfg.Status, Interrupt: b.cfg.Interrupt, MachineClock: b.cfg.Machine.Clock,
+		ID: n.cfg.ID, Sections: n.cfg.Sections, Trusted: fastsync.TrustedBlockFromPin(n.cfg.Sync.Pin).Check,
+		MayObserve: true, Store: n.Store, Executor: n.Executor, Repairer: n.Repairer, Owner: n, Observer: o,
+		Supervisor: n.cfg.Supervisor, Monitor: n.Monitor, Metrics: n.Metrics, Stopping: n.ctx.Done(),
+		Logger: n.cfg.Logger, Status: n.cfg.Status, Interrupt: n.cfg.Interrupt, MachineClock: n.cfg.Machine.Clock,
 	}
 }
 
 // NewSyncClient returns a client that fetches and verifies blocks and snapshots from peers. genesis is the hash of
 // block 0.
-func (b *Base) NewSyncClient(genesis block.Hash, peers fastsync.PeerList) *fastsync.Client {
+func (n *Node) NewSyncClient(genesis block.Hash, peers fastsync.PeerList) *fastsync.Client {
 	return fastsync.NewClient(fastsync.ClientConfig{
-		ChainID: b.cfg.Genesis.ChainID, Genesis: genesis, Signers: b,
-		Trusted: fastsync.TrustedBlockFromPin(b.cfg.Sync.Pin),
-		Cluster: b, Peers: peers, Net: b.cfg.Machine.Net, Token: b.cfg.Token, Logger: b.Logger("sync"),
+		ChainID: n.cfg.Genesis.ChainID, Genesis: genesis, Signers: n,
+		Trusted: fastsync.TrustedBlockFromPin(n.cfg.Sync.Pin),
+		Cluster: n, Peers: peers, Net: n.cfg.Machine.Net, Token: n.cfg.Token, Logger: n.Logger("sync"),
 	})
 }
 
 // Signers returns the processor keys according to the final chain, or according to the genesis file if Connect has not
 // been called yet.
-func (b *Base) Signers() block.Signers {
-	if b.Final == nil {
-		return b.cfg.Genesis.Signers()
+func (n *Node) Signers() block.Signers {
+	if n.Final == nil {
+		return n.cfg.Genesis.Signers()
 	}
-	return b.Final.Signers()
+	return n.Final.Signers()
 }
 
 // Connect creates the components that depend on the final chain or on the node's Role. It does not start anything.
-func (b *Base) Connect(final *execution.FinalChain, head Role) (err error) {
-	cfg, genesis := b.cfg, final.Genesis().Hash()
-	b.Final = final
-	b.role = head
-	b.Repairer.Connect(final, head.Blocks)
-	b.History = lookup.NewHistory(lookup.Config{
-		Store: b.Store, Chain: final, Repairer: b.Repairer, Remote: head.Remote, Blocks: head.Blocks,
-		Logger: b.Logger("lookup"),
+func (n *Node) Connect(final *execution.FinalChain, role Role) (err error) {
+	cfg, genesis := n.cfg, final.Genesis().Hash()
+	n.Final = final
+	n.role = role
+	n.Repairer.Connect(final, role.Blocks)
+	n.History = lookup.NewHistory(lookup.Config{
+		Store: n.Store, Chain: final, Repairer: n.Repairer, Remote: role.Remote, Blocks: role.Blocks,
+		Logger: n.Logger("lookup"),
 	})
-	b.Scrubber = repair.NewScrubber(cfg.Scrub, b.Repairer, genesis)
-	b.Installer = catchup.NewInstaller(cfg.Sync, b.CatchupDeps())
-	b.Backfill = catchup.NewBackfill(b.CatchupDeps())
-	b.Backend.Reader = reads.New(reads.Config{
-		Store: b.Store, Final: final, History: b.History, Executor: b.Executor, Repairer: b.Repairer,
-		Leader: head.Remote, Node: head.Node, Supervisor: cfg.Supervisor, Logger: cfg.Logger,
+	n.Scrubber = repair.NewScrubber(cfg.Scrub, n.Repairer, genesis)
+	n.Installer = catchup.NewInstaller(cfg.Sync, n.CatchupDeps())
+	n.Backfill = catchup.NewBackfill(n.CatchupDeps())
+	n.Backend.Reader = reads.New(reads.Config{
+		Store: n.Store, Final: final, History: n.History, Executor: n.Executor, Repairer: n.Repairer,
+		Leader: role.Remote, Node: role.Node, Supervisor: cfg.Supervisor, Logger: cfg.Logger,
 	})
-	b.Sync = fastsync.NewServer(fastsync.ServerConfig{
-		Store: b.Store, Chain: final, Signers: final, Cluster: b, Repairer: b.Repairer,
-		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: b.Logger("sync"),
+	n.Sync = fastsync.NewServer(fastsync.ServerConfig{
+		Store: n.Store, Chain: final, Signers: final, Cluster: n, Repairer: n.Repairer,
+		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: n.Logger("sync"),
 	})
-	b.sampleHistory()
-	b.registerMetrics()
-	if b.server, err = server.New(cfg.apiConfig(), head.API, b.Executor, b.Logger("api")); err != nil {
+	n.sampleHistory()
+	n.registerMetrics()
+	if n.server, err = server.New(cfg.apiConfig(), role.API, n.Executor, n.Logger("api")); err != nil {
 		return fmt.Errorf("api: %w", err)
 	}
-	b.admin = server.NewAdmin(cfg.DataDir, head.Admin, b.Logger("admin"))
-	b.admin.ServeAPI(b.server)
+	n.admin = server.NewAdmin(cfg.DataDir, role.Admin, n.Logger("admin"))
+	n.admin.ServeAPI(n.server)
 	return nil
 }
 
 // CatchupDeps returns the dependencies of package catchup.
-func (b *Base) CatchupDeps() catchup.Deps {
-	h := &b.role
+func (n *Node) CatchupDeps() catchup.Deps {
+	h := &n.role
 	var archive catchup.Archive = h.Remote
-	if wrap := b.cfg.Machine.WrapArchive; wrap != nil {
+	if wrap := n.cfg.Machine.WrapArchive; wrap != nil {
 		archive = wrap(archive)
 	}
 	return catchup.Deps{
-		Store: b.Store, Chain: b.Final, Executor: b.Executor, Repairer: b.Repairer, Owner: b, Monitor: b.Monitor,
+		Store: n.Store, Chain: n.Final, Executor: n.Executor, Repairer: n.Repairer, Owner: n, Monitor: n.Monitor,
 		Follower: h.Follower, Election: h.Election, Members: h.Members, Snapshots: h.Snapshots, Archive: archive,
-		CheckpointEvery: block.Height(b.cfg.State.CheckpointBlocks), Backups: h.Backups, Logger: b.cfg.Logger,
+		CheckpointEvery: block.Height(n.cfg.State.CheckpointBlocks), Backups: h.Backups, Logger: n.cfg.Logger,
 	}
 }
 
 // SetElection registers a processor's election, so that Fail stops it too. If Fail has already been called,
 // SetElection returns that error. This can happen because the store may fail before all components have been created.
-func (b *Base) SetElection(e *driver.Node) error {
-	b.election.Store(e)
+func (n *Node) SetElection(e *driver.Node) error {
+	n.election.Store(e)
 	select {
-	case err := <-b.fatal:
+	case err := <-n.fatal:
 		return err
 	default:
 		return nil
@@ -284,57 +277,57 @@ func (b *Base) SetElection(e *driver.Node) error {
 }
 
 // ClusterID returns the id of this node's cluster, or the zero value if the node is not a member of a cluster.
-func (b *Base) ClusterID() core.ClusterID {
-	if e := b.election.Load(); e != nil {
+func (n *Node) ClusterID() core.ClusterID {
+	if e := n.election.Load(); e != nil {
 		return e.Status().ClusterID
 	}
 	return core.ClusterID{}
 }
 
 // ClusterName returns the hex-encoded cluster id, or "" if the node is not a member of a cluster.
-func (b *Base) ClusterName() string {
-	if id := b.ClusterID(); id != (core.ClusterID{}) {
+func (n *Node) ClusterName() string {
+	if id := n.ClusterID(); id != (core.ClusterID{}) {
 		return hex.EncodeToString(id[:])
 	}
 	return ""
 }
 
 // CheckAppVersion returns an error that explains why this binary cannot execute the next block, or nil if it can.
-func (b *Base) CheckAppVersion() error {
-	return execution.CheckNextVersion(b.Executor, b.Final.State())
+func (n *Node) CheckAppVersion() error {
+	return execution.CheckNextVersion(n.Executor, n.Final.State())
 }
 
 // Fail stops the election immediately and makes Run return err. If it is called more than once, the first error wins.
-func (b *Base) Fail(err error) {
+func (n *Node) Fail(err error) {
 	if errors.Is(err, driver.ErrStaleDir) {
-		err = b.WrapDirError(err)
+		err = n.WrapDirError(err)
 	}
 	select {
-	case b.fatal <- err:
+	case n.fatal <- err:
 	default:
 	}
-	if e := b.election.Load(); e != nil {
+	if e := n.election.Load(); e != nil {
 		e.Fail(err)
 	}
 }
 
 // Context returns the context shared by all background tasks. Stop cancels it.
-func (b *Base) Context() context.Context { return b.ctx }
+func (n *Node) Context() context.Context { return n.ctx }
 
 // Go runs each task on a goroutine of its own. Stop waits for them.
-func (b *Base) Go(tasks ...func(context.Context)) {
+func (n *Node) Go(tasks ...func(context.Context)) {
 	for _, task := range tasks {
-		b.tasks.Go(func() { task(b.ctx) })
+		n.tasks.Go(func() { task(n.ctx) })
 	}
 }
 
 // StartTasks starts repair, catch-up, the health monitor and the services. Call it before Run. Unlike the other tasks,
 // the services stop as soon as ctx is canceled, so that a bridge submitter does not start a payment while the node is
 // shutting down.
-func (b *Base) StartTasks(ctx context.Context) {
-	b.Go(b.Repairer.Run, b.Scrubber.Run, b.Installer.Run, b.Backfill.Run, b.watchHistory, b.runMonitor)
-	for _, s := range b.services {
-		b.Go(func(task context.Context) {
+func (n *Node) StartTasks(ctx context.Context) {
+	n.Go(n.Repairer.Run, n.Scrubber.Run, n.Installer.Run, n.Backfill.Run, n.watchHistory, n.runMonitor)
+	for _, s := range n.services {
+		n.Go(func(task context.Context) {
 			task, cancel := context.WithCancel(task)
 			defer cancel()
 			defer context.AfterFunc(ctx, cancel)()
@@ -346,71 +339,71 @@ func (b *Base) StartTasks(ctx context.Context) {
 // Run starts the servers and blocks until ctx is canceled, in which case it returns nil. If the node has to stop, it
 // returns execution.ErrStateCorrupt or the error of the component that failed. Either way, all components keep running
 // until Drain and Stop are called.
-func (b *Base) Run(ctx context.Context) error {
-	if err := b.startServers(ctx); err != nil {
+func (n *Node) Run(ctx context.Context) error {
+	if err := n.startServers(ctx); err != nil {
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // a shutdown that interrupts startup is not a failure
 		}
 		return err
 	}
-	close(b.started)
-	b.cfg.Logger.Info().Str("api", b.Backend.APIAddr()).Uint64("height", uint64(b.Final.Height())).
-		Str("version", b.cfg.Version).Msg("node started")
-	return b.Wait(ctx)
+	close(n.started)
+	n.cfg.Logger.Info().Str("api", n.Backend.APIAddr()).Uint64("height", uint64(n.Final.Height())).
+		Str("version", n.cfg.Version).Msg("node started")
+	return n.Wait(ctx)
 }
 
 // startServers starts the sync.listen listener, the admin socket and the API. Canceling ctx interrupts host name
 // lookups and the check for a stale admin socket.
-func (b *Base) startServers(ctx context.Context) error {
-	if err := b.serveReaders(ctx); err != nil {
+func (n *Node) startServers(ctx context.Context) error {
+	if err := n.serveReaders(ctx); err != nil {
 		return err
 	}
-	if b.cfg.Machine.Net == nil {
-		if err := b.admin.Start(ctx); err != nil {
+	if n.cfg.Machine.Net == nil {
+		if err := n.admin.Start(ctx); err != nil {
 			return err
 		}
 	}
-	return b.server.Start(ctx)
+	return n.server.Start(ctx)
 }
 
 // Wait blocks until ctx is canceled or a component fails, as Run does after starting the servers. A node that keeps
 // running after an error can call it to resume waiting.
-func (b *Base) Wait(ctx context.Context) error {
+func (n *Node) Wait(ctx context.Context) error {
 	var err error
 	select {
 	case <-ctx.Done():
-	case cause := <-b.Repairer.StateLost():
+	case cause := <-n.Repairer.StateLost():
 		err = errors.Join(execution.ErrStateCorrupt, cause)
-	case err = <-b.fatal:
-	case err = <-b.server.Failed():
-	case err = <-b.admin.Failed():
+	case err = <-n.fatal:
+	case err = <-n.server.Failed():
+	case err = <-n.admin.Failed():
 	}
 	return err
 }
 
 // serveReaders starts the sync.listen listener, which serves snapshots and final blocks to non-members, such as
 // replicas, until the node stops.
-func (b *Base) serveReaders(ctx context.Context) error {
-	addr := b.cfg.Sync.Listen
+func (n *Node) serveReaders(ctx context.Context) error {
+	addr := n.cfg.Sync.Listen
 	if addr == "" {
 		return nil
 	}
-	ln, err := b.cfg.Machines.Listen(ctx, b.cfg.Machine.network(), addr)
+	ln, err := n.cfg.Machines.Listen(ctx, n.cfg.Machine.network(), addr)
 	if err != nil {
 		return fmt.Errorf("listen for readers on %s: %w", addr, err)
 	}
 	listening := ln.Addr()
-	b.readersAddr.Store(&listening)
+	n.readersAddr.Store(&listening)
 	mux := http.NewServeMux()
-	mux.Handle("/", b.server.Protect(settings.ScopeRead, http.HandlerFunc(b.handleSync)))
-	mux.Handle("POST "+ReportPath, b.server.Protect(settings.ScopeMonitor, http.HandlerFunc(b.handleReport)))
+	mux.Handle("/", n.server.Protect(settings.ScopeRead, http.HandlerFunc(n.handleSync)))
+	mux.Handle("POST "+ReportPath, n.server.Protect(settings.ScopeMonitor, http.HandlerFunc(n.handleReport)))
 	readers := fastsync.ReadOnlyServer{
-		Handler: mux, MaxConns: b.files.Readers,
-		TLS: b.server.TLSConfig(), Logger: b.cfg.Logger,
+		Handler: mux, MaxConns: n.files.Readers,
+		TLS: n.server.TLSConfig(), Logger: n.cfg.Logger,
 	}
-	b.Go(func(ctx context.Context) {
+	n.Go(func(ctx context.Context) {
 		if err := readers.Serve(ctx, ln); err != nil {
-			b.Fail(err)
+			n.Fail(err)
 		}
 	})
 	return nil
@@ -418,12 +411,12 @@ func (b *Base) serveReaders(ctx context.Context) error {
 
 // handleSync serves blocks and states on sync.listen. A replica on a dead fork refuses, so that other replicas do not
 // copy its blocks.
-func (b *Base) handleSync(w http.ResponseWriter, r *http.Request) {
-	if err := b.role.Node.CheckFork(); err != nil {
+func (n *Node) handleSync(w http.ResponseWriter, r *http.Request) {
+	if err := n.role.Node.CheckFork(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	b.Sync.ServeHTTP(w, r)
+	n.Sync.ServeHTTP(w, r)
 }
 
 // DrainTimeout is how long a stopping node waits for in-flight client requests to finish.
@@ -431,8 +424,8 @@ const DrainTimeout = 3 * time.Second
 
 // Drain gracefully shuts down the API and the admin socket. Requests that are still running when ctx is done are
 // aborted.
-func (b *Base) Drain(ctx context.Context) (err error) {
-	for _, late := range []error{b.server.Shutdown(ctx), b.admin.Shutdown(ctx)} {
+func (n *Node) Drain(ctx context.Context) (err error) {
+	for _, late := range []error{n.server.Shutdown(ctx), n.admin.Shutdown(ctx)} {
 		if !errors.Is(late, ctx.Err()) {
 			err = errors.Join(err, late)
 		}
@@ -442,14 +435,14 @@ func (b *Base) Drain(ctx context.Context) (err error) {
 
 // Stop cancels all background tasks, closes the given components in order, and waits for the tasks and any running
 // application queries to finish. It leaves the store open.
-func (b *Base) Stop(components ...io.Closer) (err error) {
-	b.cancel()
+func (n *Node) Stop(components ...io.Closer) (err error) {
+	n.cancel()
 	for _, p := range components {
 		err = errors.Join(err, p.Close())
 	}
-	b.tasks.Wait()
-	b.Backend.StopQueries()
-	for _, s := range b.services {
+	n.tasks.Wait()
+	n.Backend.StopQueries()
+	for _, s := range n.services {
 		err = errors.Join(err, s.Close())
 	}
 	return err

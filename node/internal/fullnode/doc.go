@@ -1,0 +1,8 @@
+// Package fullnode contains the components that processors and replicas share: the store, the executor, the final
+// chain, reads, repair, catch-up and the servers. A [Role] supplies new blocks. A processor (package processor) gets
+// them through election and replication, and a replica (package replica) fetches the blocks that the processors have
+// signed.
+//
+// The owner of a [Node] calls [Open], restores the final chain and calls [Node.Connect]. It then calls StartTasks, Run,
+// Drain and Stop, in that order, and finally closes Store.
+package fullnode
