@@ -14,11 +14,10 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // baton is the Program that the tests use.
-var baton = Program{Name: "baton", Modules: []chain.Module{ledger.Module{}}}
+var baton = Program{Name: "baton"}
 
 // testPeer returns the peer entry of node number i, which listens on loopback.
 func testPeer(i int, key ed25519.PrivateKey) Peer {
