@@ -83,23 +83,9 @@ func TestRules(t *testing.T) {
 	checkAlerts(t, "alerts")
 }
 
-// Every bridge alert must have a test, and may use only metrics that the bridge roles export.
+// Every bridge alert must have a test. The tests in node/modules/bridge check the metric names.
 func TestBridgeRules(t *testing.T) {
 	t.Chdir(rulesDir)
-	rules := read(t, "bridge-alerts.yml")
-	files, err := filepath.Glob("../../node/modules/bridge/internal/roles/*.go")
-	must(t, err)
-	var code strings.Builder
-	for _, file := range files {
-		if !strings.HasSuffix(file, "_test.go") {
-			code.WriteString(read(t, file))
-		}
-	}
-	for _, m := range regexp.MustCompile(`\bbaton_(\w+)`).FindAllStringSubmatch(rules, -1) {
-		if !strings.Contains(code.String(), `"`+m[1]+`"`) {
-			t.Errorf("no role has the metric %s", m[0])
-		}
-	}
 	checkAlerts(t, "bridge-alerts")
 }
 
