@@ -30,15 +30,6 @@ func TestClientTypeScript(t *testing.T) {
 }
 
 func TestDryRunSendsNoSignature(t *testing.T) {
-	tx, _, err := newRootCmd(batonProgram().Program).Find([]string{"tx"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, cmd := range tx.Commands() {
-		if cmd.Flags().Lookup("dry-run") == nil {
-			t.Errorf("tx %s has no --dry-run", cmd.Name())
-		}
-	}
 	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		if r.URL.RequestURI() != "/v1/transactions?dry_run=1" || strings.Contains(string(body), "signature") {

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cli/clitest"
 )
@@ -50,32 +49,5 @@ func TestMissingModules(t *testing.T) {
 	for _, command := range [][]string{{"config", "check"}, {"run", "--no-supervise", "--allow-debugger"}} {
 		clitest.MustContain(t, clitest.MustFail(t, bare, append(command, "--config", conf)...),
 			"bridges", importLine("bridge"))
-	}
-}
-
-// Listeners and approvers also confirm upgrades, which needs no module. As long as the chain has no bridge, binaries
-// with and without the bridge module must agree on it.
-func TestListenersDoNotRequireBridgeModule(t *testing.T) {
-	bare := New("baton", nil, chain.Ledger())
-	dir := filepath.Join(t.TempDir(), "cluster")
-	clitest.MustSucceed(t, bare, "init", "--out", dir, "--listeners", "2/3", "--approvers", "1/1")
-	var hashes []block.Hash
-	for _, p := range []*CLI{bare, batonProgram()} {
-		genesis, err := p.LoadGenesis(filepath.Join(dir, "genesis.json"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		executor, err := p.Executor(genesis)
-		if err != nil {
-			t.Fatal(err)
-		}
-		zero, _, err := executor.Genesis(nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		hashes = append(hashes, zero.Hash())
-	}
-	if hashes[0] != hashes[1] {
-		t.Errorf("block 0 is %s without the modules, but %s with them", hashes[0], hashes[1])
 	}
 }

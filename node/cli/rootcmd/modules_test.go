@@ -5,7 +5,6 @@ import (
 
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/rootcmd"
-	_ "github.com/baton-ha/baton/node/modules/bridge"
 	_ "github.com/baton-ha/baton/node/modules/demo"
 	_ "github.com/baton-ha/baton/node/modules/index"
 	_ "github.com/baton-ha/baton/node/modules/s3"

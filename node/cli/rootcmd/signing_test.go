@@ -118,22 +118,12 @@ func TestCosignRefusesAFileThatItWouldAlter(t *testing.T) {
 
 func TestSigningCommandsIgnoreNoFlag(t *testing.T) {
 	key, _ := newKeyFile(t)
-	direct := "bridge direct pause --genesis g --rpc http://x --key k --signature "
-	deposit := "bridge deposit --api http://x --rpc http://x --key k --asset ETH --amount 1"
 	for _, tt := range []struct{ command, want string }{
 		{"tx cosign f --key a --key b", "--key is repeated"},
 		{"tx set-threshold --api http://x --threshold 2 --key " + key + " --cosigner " + key, "only 1 of its keys"},
 		{"key grant f --key a --key b", "--key is repeated"},
 		{"key rotate-processor --request=", "--request is empty"},
 		{"upgrade propose --to a --to b", "--to is repeated"},
-		{"bridge change --limit ETH=1,TOK=2 --limit ETH=3", "--limit ETH is repeated"},
-		{"bridge change --limit ETH=1\nTOK=2", "--limit contains a line break"},
-		{"bridge deploy --pay-gas 0300000", "without leading zeros"},
-		{"bridge resolve --burn=", "--burn is empty"},
-		{direct + "ab", "--signature requires --payer"},
-		{direct + "ab\ncd", "--signature contains a line break"},
-		{deposit + " --to=", "--to is empty"},
-		{deposit + " --last-change f", "--last-change requires --genesis"},
 	} {
 		clitest.MustContain(t, mustFail(t, strings.Split(tt.command, " ")...), tt.want)
 	}

@@ -269,22 +269,3 @@ func TestRefusedCosignHasUnknownOutcome(t *testing.T) {
 	}
 	clitest.MustContain(t, stderr, "bad_token", "the same file")
 }
-
-// A chain without bridges rejects a withdrawal as an unknown message type. That would mean nothing to a user, so the
-// command has to explain it.
-func TestWithdrawWithoutBridges(t *testing.T) {
-	node := &fakeNode{t: t, response: refusal(t, http.StatusBadRequest, api.CodeMalformed,
-		`message 0: unknown type "withdraw"`)}
-	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/v1/bridges" {
-			clitest.Reply(t, w, http.StatusOK, api.Bridges{})
-			return
-		}
-		node.serve(w, r)
-	})
-	file, _ := newKeyFile(t)
-	text := mustFail(t, "tx", "withdraw", "--api", url, "--key", file, "--bridge", "eth", "--asset", "ETH", "--amount",
-		"5",
-		"--to", "0x00000000000000000000000000000000000000aa")
-	clitest.MustContain(t, text, "the chain has no bridges")
-}

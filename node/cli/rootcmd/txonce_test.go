@@ -1,14 +1,11 @@
 package rootcmd
 
 import (
-	"encoding/json"
 	"net/http"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/apptest"
@@ -16,7 +13,6 @@ import (
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/cli/clitest"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
 // printedOutcome is the JSON output of a tx command whose idempotency key is not settled.
@@ -128,62 +124,6 @@ func TestUnreadableFileLeavesKeyUnsettled(t *testing.T) {
 			if status != exitUnknownOutcome || got.Outcome != "unknown" {
 				t.Errorf("%s %s: got status %d, %s%s", command, flag, status, stdout, stderr)
 			}
-		}
-	}
-}
-
-// A repeated withdrawal needs the original receipt for its ID. Once that is pruned, the command must still succeed.
-func TestRepeatedWithdrawal(t *testing.T) {
-	file, _ := newKeyFile(t)
-	original := api.Receipt{
-		Hash: block.Hash{7}, Height: 12, Events: `[{"type":"` + ledger.EventWithdrawal + `","fields":{"id":9}}]`,
-	}
-	node := &fakeNode{t: t, response: func(w http.ResponseWriter, tx *block.Tx) {
-		var payload struct{ Messages json.RawMessage }
-		clitest.ReadJSON(t, string(tx.Payload), &payload)
-		digest, err := statemachine.MessagesDigest(payload.Messages)
-		if err != nil {
-			t.Error(err)
-		}
-		record := &api.KeyRecord{Hash: original.Hash, Height: original.Height, Digest: digest}
-		clitest.Reply(t, w, http.StatusConflict, (&api.Error{Code: api.CodeKeyUsed, Record: record}).Body())
-	}}
-	for _, c := range []struct {
-		pruned  bool
-		state   api.WithdrawalState
-		status  int
-		outcome string
-	}{
-		{false, api.WithdrawalOpen, 0, "final"},
-		{false, api.WithdrawalPaid, 0, "final"},
-		{false, api.WithdrawalReturned, 1, "returned"},
-		{false, api.WithdrawalConflict, 1, "conflict"},
-		{true, api.WithdrawalPaid, 0, "final"},
-		{true, api.WithdrawalReturned, 1, "returned"},
-	} {
-		url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
-			switch {
-			case r.URL.Path == "/v1/status":
-				clitest.Reply(t, w, http.StatusOK, api.Status{ChainID: "test"})
-			case r.URL.Path == "/v1/bridges":
-				clitest.Reply(t, w, http.StatusOK, api.Bridges{Bridges: []api.Bridge{{Contract: "0x" + receiver[:40]}}})
-			case strings.HasPrefix(r.URL.Path, "/v1/bridges/eth/payouts/"):
-				clitest.Reply(t, w, http.StatusOK, api.Withdrawal{ID: 9, State: c.state})
-			case r.URL.Path != "/v1/transactions/"+original.Hash.String():
-				node.serve(w, r)
-			case c.pruned:
-				clitest.Reply(t, w, http.StatusNotFound, (&api.Error{Code: api.CodeNotFound}).Body())
-			default:
-				clitest.Reply(t, w, http.StatusOK, original)
-			}
-		})
-		status, stdout, stderr := clitest.Run(t, batonProgram(), "tx", "withdraw", "--api", url, "--key", file,
-			"--bridge", "eth", "--asset", "ETH", "--amount", "5", "--to", "0x"+receiver[:40], "--idempotency-key", "k",
-			"--json", "--wait="+strconv.FormatBool(c.state != api.WithdrawalOpen))
-		var got struct{ Outcome, Result string }
-		clitest.ReadJSON(t, stdout, &got)
-		if status != c.status || got.Outcome != c.outcome || got.Result != string(c.state) {
-			t.Errorf("%+v: got status %d, %s%s", c, status, stdout, stderr)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/cli/clitest"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
@@ -76,9 +78,106 @@ func TestDepositDistrustsTheNode(t *testing.T) {
 	clitest.MustContain(t, mustFail(t, deposit(own.Contract, own.Contract)...), "the bridge contract's address")
 }
 
+// fakeNode simulates a node that serves block 0 and empty accounts, and passes each transaction to submit.
+func fakeNode(t *testing.T, submit func(http.ResponseWriter, api.TxRequest)) http.HandlerFunc {
+	t.Helper()
+	genesis := block.New(block.Header{ChainID: "test", TimeMs: 1, ChainVersion: "1"}, nil)
+	return func(w http.ResponseWriter, r *http.Request) {
+		switch account, isAccount := strings.CutPrefix(r.URL.Path, "/v1/accounts/"); {
+		case isAccount:
+			clitest.Reply(t, w, http.StatusOK, api.Account{PublicKey: account})
+		case r.URL.Path == "/v1/blocks/0":
+			clitest.Reply(t, w, http.StatusOK, api.NewBlock(block.Final{Block: genesis}, block.Signers{}))
+		case r.URL.Path == "/v1/transactions" && r.Method == http.MethodPost:
+			var req api.TxRequest
+			if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
+				t.Error(err)
+			}
+			submit(w, req)
+		default:
+			t.Errorf("unexpected %s %s", r.Method, r.URL)
+			http.NotFound(w, r)
+		}
+	}
+}
+
+// A chain without bridges rejects a withdrawal as an unknown message type. That would mean nothing to a user, so the
+// command has to explain it.
+func TestWithdrawWithoutBridges(t *testing.T) {
+	node := fakeNode(t, func(w http.ResponseWriter, _ api.TxRequest) {
+		refusal := api.Error{Code: api.CodeMalformed, Message: `message 0: unknown type "withdraw"`}
+		clitest.Reply(t, w, http.StatusBadRequest, refusal.Body())
+	})
+	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/bridges" {
+			clitest.Reply(t, w, http.StatusOK, api.Bridges{})
+			return
+		}
+		node(w, r)
+	})
+	text := mustFail(t, "tx", "withdraw", "--api", url, "--key", newKeyFile(t), "--bridge", "eth", "--asset", "ETH",
+		"--amount", "5", "--to", "0x00000000000000000000000000000000000000aa")
+	clitest.MustContain(t, text, "the chain has no bridges")
+}
+
+// A repeated withdrawal needs the original receipt for its ID. Once that is pruned, the command must still succeed.
+func TestRepeatedWithdrawal(t *testing.T) {
+	file, address := newKeyFile(t), ethsig.Address{9}.String()
+	original := api.Receipt{
+		Hash: block.Hash{7}, Height: 12, Events: `[{"type":"` + ledger.EventWithdrawal + `","fields":{"id":9}}]`,
+	}
+	node := fakeNode(t, func(w http.ResponseWriter, req api.TxRequest) {
+		var payload struct{ Messages json.RawMessage }
+		clitest.ReadJSON(t, req.Payload, &payload)
+		digest, err := statemachine.MessagesDigest(payload.Messages)
+		if err != nil {
+			t.Error(err)
+		}
+		record := &api.KeyRecord{Hash: original.Hash, Height: original.Height, Digest: digest}
+		clitest.Reply(t, w, http.StatusConflict, (&api.Error{Code: api.CodeKeyUsed, Record: record}).Body())
+	})
+	for _, c := range []struct {
+		pruned  bool
+		state   api.WithdrawalState
+		status  int
+		outcome string
+	}{
+		{false, api.WithdrawalOpen, 0, "final"},
+		{false, api.WithdrawalPaid, 0, "final"},
+		{false, api.WithdrawalReturned, 1, "returned"},
+		{false, api.WithdrawalConflict, 1, "conflict"},
+		{true, api.WithdrawalPaid, 0, "final"},
+		{true, api.WithdrawalReturned, 1, "returned"},
+	} {
+		url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.URL.Path == "/v1/status":
+				clitest.Reply(t, w, http.StatusOK, api.Status{ChainID: "test"})
+			case r.URL.Path == "/v1/bridges":
+				clitest.Reply(t, w, http.StatusOK, api.Bridges{Bridges: []api.Bridge{{Contract: address}}})
+			case strings.HasPrefix(r.URL.Path, "/v1/bridges/eth/payouts/"):
+				clitest.Reply(t, w, http.StatusOK, api.Withdrawal{ID: 9, State: c.state})
+			case r.URL.Path != "/v1/transactions/"+original.Hash.String():
+				node(w, r)
+			case c.pruned:
+				clitest.Reply(t, w, http.StatusNotFound, (&api.Error{Code: api.CodeNotFound}).Body())
+			default:
+				clitest.Reply(t, w, http.StatusOK, original)
+			}
+		})
+		status, stdout, stderr := clitest.Run(t, batonProgram(), "tx", "withdraw", "--api", url, "--key", file,
+			"--bridge", "eth", "--asset", "ETH", "--amount", "5", "--to", address, "--idempotency-key", "k",
+			"--json", "--wait="+strconv.FormatBool(c.state != api.WithdrawalOpen))
+		var got struct{ Outcome, Result string }
+		clitest.ReadJSON(t, stdout, &got)
+		if status != c.status || got.Outcome != c.outcome || got.Result != string(c.state) {
+			t.Errorf("%+v: got status %d, %s%s", c, status, stdout, stderr)
+		}
+	}
+}
+
 // Repeating the command cannot fix a conflict, so its outcome is not "unknown". Neither rejection cancels the key.
 func TestWithdrawRejectedAfterPayout(t *testing.T) {
-	genesis := block.New(block.Header{ChainID: "test", TimeMs: 1, ChainVersion: "1"}, nil)
 	for _, c := range []struct {
 		appCode, outcome string
 		status           int
@@ -87,26 +186,13 @@ func TestWithdrawRejectedAfterPayout(t *testing.T) {
 		{ledger.CodePayoutUnfunded, "unknown", 3},
 	} {
 		var canceled atomic.Bool
-		url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
-			switch account, isAccount := strings.CutPrefix(r.URL.Path, "/v1/accounts/"); {
-			case isAccount:
-				clitest.Reply(t, w, http.StatusOK, api.Account{PublicKey: account})
-			case r.URL.Path == "/v1/blocks/0":
-				clitest.Reply(t, w, http.StatusOK, api.NewBlock(block.Final{Block: genesis}, block.Signers{}))
-			case r.URL.Path == "/v1/transactions":
-				var req api.TxRequest
-				if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
-					t.Error(err)
-				}
-				if !strings.Contains(req.Payload, `"type":"withdraw"`) {
-					canceled.Store(true)
-				}
-				rejection := api.Error{Code: api.CodeRejected, Message: "paid", AppCode: c.appCode, Retryable: true}
-				clitest.Reply(t, w, http.StatusUnprocessableEntity, rejection.Body())
-			default:
-				http.NotFound(w, r)
+		url := clitest.Serve(t, fakeNode(t, func(w http.ResponseWriter, req api.TxRequest) {
+			if !strings.Contains(req.Payload, `"type":"withdraw"`) {
+				canceled.Store(true)
 			}
-		})
+			rejection := api.Error{Code: api.CodeRejected, Message: "paid", AppCode: c.appCode, Retryable: true}
+			clitest.Reply(t, w, http.StatusUnprocessableEntity, rejection.Body())
+		}))
 		status, stdout, stderr := clitest.Run(t, batonProgram(), "tx", "withdraw", "--api", url,
 			"--key", fundedKey(t, 0), "--bridge", "eth", "--to", ethsig.Address{9}.String(), "--asset", "ETH",
 			"--amount", "400", "--idempotency-key", "order", "--wait", "--json")

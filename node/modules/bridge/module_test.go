@@ -1,0 +1,56 @@
+package bridge
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cli/clitest"
+	"github.com/baton-ha/baton/node/cli/rootcmd"
+)
+
+// Listeners and approvers also confirm upgrades, which needs no module. As long as the chain has no bridge, binaries
+// with and without the bridge module must agree on it.
+func TestListenersDoNotRequireBridgeModule(t *testing.T) {
+	bare := rootcmd.New("baton", nil, chain.Ledger())
+	dir := filepath.Join(t.TempDir(), "cluster")
+	clitest.MustSucceed(t, bare, "init", "--out", dir, "--listeners", "2/3", "--approvers", "1/1")
+	var hashes []block.Hash
+	for _, p := range []*rootcmd.CLI{bare, batonProgram()} {
+		genesis, err := p.LoadGenesis(filepath.Join(dir, "genesis.json"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		executor, err := p.Executor(genesis)
+		if err != nil {
+			t.Fatal(err)
+		}
+		zero, _, err := executor.Genesis(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		hashes = append(hashes, zero.Hash())
+	}
+	if hashes[0] != hashes[1] {
+		t.Errorf("block 0 is %s without the modules, but %s with them", hashes[0], hashes[1])
+	}
+}
+
+func TestSigningCommandsIgnoreNoFlag(t *testing.T) {
+	direct := "bridge direct pause --genesis g --rpc http://x --key k --signature "
+	deposit := "bridge deposit --api http://x --rpc http://x --key k --asset ETH --amount 1"
+	for _, tt := range []struct{ command, want string }{
+		{"bridge change --limit ETH=1,TOK=2 --limit ETH=3", "--limit ETH is repeated"},
+		{"bridge change --limit ETH=1\nTOK=2", "--limit contains a line break"},
+		{"bridge deploy --pay-gas 0300000", "without leading zeros"},
+		{"bridge resolve --burn=", "--burn is empty"},
+		{direct + "ab", "--signature requires --payer"},
+		{direct + "ab\ncd", "--signature contains a line break"},
+		{deposit + " --to=", "--to is empty"},
+		{deposit + " --last-change f", "--last-change requires --genesis"},
+	} {
+		clitest.MustContain(t, mustFail(t, strings.Split(tt.command, " ")...), tt.want)
+	}
+}
