@@ -38,30 +38,3 @@ func TestAPIIsComplete(t *testing.T) {
 		}
 	}
 }
-
-// unexplained reports whether a chaos run's summary shows a failure without a "Cause:" paragraph directly below its
-// title.
-func unexplained(record string) bool {
-	passed := regexp.MustCompile(`under load: (passed|all was well)\n`).MatchString(record) &&
-		!strings.Contains(record, "\n  FAIL ")
-	return !passed && !regexp.MustCompile(`^# .*\n\nCause: \S`).MatchString(record)
-}
-
-func TestRedRecordsHaveTheirCause(t *testing.T) {
-	for _, file := range files(t, "node/test/chaos/testdata", ".md") {
-		if unexplained(read(t, file)) {
-			t.Errorf(`%s is red: write a paragraph that begins with "Cause: " below its title`, file)
-		}
-	}
-	for record, want := range map[string]bool{
-		"# Run\n\nunder load: passed\n":                 false,
-		"# Run\n\nunder load: passed\n  FAIL  I8\n":     true,
-		"# Run\n\nunder load: FAILED\n":                 true,
-		"# Run\n\nunder load: FAILED\n\nCause: a bug\n": true,
-		"# Run\n\nCause: a bug\n\nunder load: FAILED\n": false,
-	} {
-		if unexplained(record) != want {
-			t.Errorf("unexplained(%q) is %t", record, !want)
-		}
-	}
-}

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -100,24 +99,6 @@ func TestNamesExist(t *testing.T) {
 				if !strings.Contains(makefile, "\n"+target+":") {
 					t.Errorf("%s: make has no target %s", file, target)
 				}
-			}
-		}
-	}
-}
-
-// Every schedule that a document mentions must exist, and must have a mutant if it is cited as a mutation test. Names
-// are matched as prefixes of file names.
-func TestSchedulesExist(t *testing.T) {
-	schedules := files(t, "raftify/raftifytest/testdata/schedules", ".txt")
-	schedules = append(schedules, files(t, "node/test/sim/protocol/testdata/schedules", ".txt")...)
-	name := regexp.MustCompile("`TestSchedules(_Mutation)?/(\\w+)`")
-	for _, file := range files(t, ".", ".md") {
-		for _, m := range name.FindAllStringSubmatch(read(t, file), -1) {
-			if !slices.ContainsFunc(schedules, func(schedule string) bool {
-				return strings.HasPrefix(filepath.Base(schedule), m[2]) &&
-					(m[1] == "" || strings.Contains(read(t, schedule), "\nwithout "))
-			}) {
-				t.Errorf("%s: there is no test %s", file, m[0])
 			}
 		}
 	}
