@@ -216,9 +216,7 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 // empty.
 func readModules(file *Fields, modules []Module) (used []Module, err error) {
 	if file.Has(appdef.BridgeModule) && !hasBridgeModule(modules) && len(file.Objects(appdef.BridgeModule)) > 0 {
-		return nil, fmt.Errorf("%s: this binary was built without the bridge module; add this line to its main.go, "+
-			"run `go mod tidy` and rebuild it: import _ \"github.com/baton-ha/baton/node/modules/bridge\"",
-			appdef.BridgeModule)
+		return nil, appdef.MissingModuleError(appdef.BridgeModule, "bridge")
 	}
 	for _, m := range modules {
 		if !file.Has(m.Name()) {

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/cli/internal/operator"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/cli/internal/reload"
 	"github.com/baton-ha/baton/node/internal/backup"
 )
@@ -94,7 +94,7 @@ func (p *Program) OpenStore(location string, c *config.Config) (backup.Store, er
 	}
 	stores := ModulesImplementing[ObjectStore](p)
 	if len(stores) == 0 {
-		return nil, operator.MissingModuleError(location, "s3")
+		return nil, statemachine.MissingModuleError(location, "s3")
 	}
 	options, err := config.ObjectStoreOptions(c, os.Getenv)
 	if err != nil {

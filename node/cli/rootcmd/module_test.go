@@ -3,6 +3,7 @@ package rootcmd
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/node/chain"
@@ -14,7 +15,7 @@ func importLine(module string) string {
 	return `import _ "github.com/baton-ha/baton/node/modules/` + module + `"`
 }
 
-// A binary that lacks a module rejects the commands, files and URLs that require it, and prints the missing line.
+// A binary that lacks a module rejects the commands, flags and files that require it, and prints the missing line.
 func TestMissingModules(t *testing.T) {
 	bare := New("baton", nil, chain.Ledger())
 	dir, conf := cluster(t, "--indexers", "1")
@@ -25,10 +26,6 @@ func TestMissingModules(t *testing.T) {
 		importLine("bridge"))
 	clitest.MustContain(t, clitest.MustFail(t, bare, "version", "--versions", "renamed"), "unknown flag")
 	mustSucceed(t, "version", "--versions", "renamed")
-	key := filepath.Join(t.TempDir(), "backup.key")
-	mustSucceed(t, "key", "backup", "--genesis", filepath.Join(conf, "../../genesis.json"), "--out", key)
-	clitest.MustContain(t, clitest.MustFail(t, bare, "backup", "verify", "--key", key, "--from", "s3://bucket"),
-		"s3://bucket", importLine("s3"))
 	clitest.MustContain(t, clitest.MustFail(t, bare, "init", "--out", t.TempDir(), "--indexers", "1"),
 		importLine("index"))
 	clitest.MustContain(t, clitest.MustFail(t, bare, "tx", "withdraw", "--api", "x"), `unknown command "withdraw"`)
@@ -49,5 +46,38 @@ func TestMissingModules(t *testing.T) {
 	for _, command := range [][]string{{"config", "check"}, {"run", "--no-supervise", "--allow-debugger"}} {
 		clitest.MustContain(t, clitest.MustFail(t, bare, append(command, "--config", conf)...),
 			"bridges", importLine("bridge"))
+	}
+}
+
+// Without the s3 module, every command that would open a bucket prints the missing line.
+func TestBucketsRequireS3Module(t *testing.T) {
+	const bucket = "s3://bucket/chain"
+	bare := New("baton", nil, chain.Ledger())
+	dir, conf := cluster(t, "--chain-id", "test")
+	key := filepath.Join(t.TempDir(), "backup.key")
+	recipient := mustSucceed(t, "key", "backup", "--genesis", filepath.Join(dir, "genesis.json"), "--out", key)
+
+	for _, command := range [][]string{
+		{"backup", "verify"},
+		{"backup", "blocks"},
+		{"restore", "--hosts", "127.0.0.1,127.0.0.2,127.0.0.3", "--out", filepath.Join(t.TempDir(), "restored")},
+	} {
+		clitest.MustContain(t, clitest.MustFail(t, bare, append(command, "--key", key, "--from", bucket)...),
+			bucket, importLine("s3"))
+	}
+
+	useBucket := []string{
+		"config", "set", "--config", conf, "backup.to", bucket, "backup.recipient", strings.TrimSpace(recipient),
+	}
+	clitest.MustContain(t, clitest.MustFail(t, bare, useBucket...), "backup.to", importLine("s3"))
+	mustSucceed(t, useBucket...)
+	for _, command := range [][]string{
+		{"config", "check"},
+		{"run", "--no-supervise", "--allow-debugger"},
+		{"backup"},
+		{"recover", "show"},
+		{"recover", "start", "--chain-id", "test"},
+	} {
+		clitest.MustContain(t, clitest.MustFail(t, bare, append(command, "--config", conf)...), importLine("s3"))
 	}
 }

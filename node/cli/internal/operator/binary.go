@@ -25,18 +25,11 @@ type Binary struct {
 	ModuleNames []string
 }
 
-// MissingModuleError returns the error for a config key, command, flag or URL that requires a module that is not
-// linked into this binary.
-func MissingModuleError(what, module string) error {
-	return fmt.Errorf("%s: this binary was built without the %s module; add this line to its main.go, run `go mod "+
-		"tidy` and rebuild it: "+`import _ "github.com/baton-ha/baton/node/modules/%s"`, what, module, module)
-}
-
 // RequireModule returns an error if the config key or flag what is used, but the module that it requires is not linked
 // into this binary.
 func (b *Binary) RequireModule(what, module string, used bool) error {
 	if used && !slices.Contains(b.ModuleNames, module) {
-		return MissingModuleError(what, module)
+		return statemachine.MissingModuleError(what, module)
 	}
 	return nil
 }
