@@ -20,7 +20,7 @@ var (
 	keep    = flag.Bool("keep", false, "keep the machines of a scenario that fails")
 )
 
-const validatorGuide = "../../../cmd/validator/OPERATING.md"
+const validatorGuide = guideDir + "/../../cmd/validator/OPERATING.md"
 
 // step is one step of a scenario: either a block to run, or arguments for lab.sh.
 type step struct {
