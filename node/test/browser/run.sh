@@ -12,10 +12,10 @@ cd "$(dirname "$0")"
 
 unable() {
 	if [[ "${CI:-}" == true ]]; then
-		echo "page-test: 0 passed, 1 failed, 0 skipped: $1"
+		echo "browser: 0 passed, 1 failed, 0 skipped: $1"
 		exit 1
 	fi
-	echo "page-test: 0 passed, 0 failed, 1 skipped: $1"
+	echo "browser: 0 passed, 0 failed, 1 skipped: $1"
 	exit 0
 }
 

@@ -491,10 +491,10 @@ async function main() {
 
 try {
   await main();
-  console.log(`page-test: ${passed} passed, 0 failed, 0 skipped`);
+  console.log(`browser: ${passed} passed, 0 failed, 0 skipped`);
 } catch (e) {
   console.error(e);
   if (browserErrors.length > 0) console.error('browser errors:', browserErrors);
-  console.log(`page-test: ${passed} passed, 1 failed, 0 skipped`);
+  console.log(`browser: ${passed} passed, 1 failed, 0 skipped`);
   process.exitCode = 1;
 }
