@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Looks for flaky tests. Usage: ROUNDS=N [SEED=N] scripts/ci/flake.sh scripts/ci/gotest.sh FLAGS... PACKAGES...
+# Looks for flaky tests. Usage: [ROUNDS=N] [SEED=N] scripts/ci/flake.sh FLAGS... PACKAGES...
 #
 # Each round runs all tests in random order while one busy loop per core competes for the CPU. The seed starts at SEED
 # and increases by one each round. A seed reproduces the order of the tests, but not their timing.
 set -uo pipefail
-gotest=$1
-shift
+gotest=$(dirname "$0")/gotest.sh
+: "${ROUNDS:=3}"
 first=${SEED:-$((RANDOM * 32768 + RANDOM))}
 log=$(mktemp)
 loops=()

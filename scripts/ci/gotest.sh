@@ -37,4 +37,8 @@ filter_skips() {
 	((total > requested))
 }
 
-"$gotestsum" --no-color --format-hide-empty-pkg --format-icons text -- "$@" | filter_skips
+# Skip vet, because `make lint` and `make vet` run those checks. The tests spend much of their time waiting, so we run
+# two packages per core. The caller's flags come later, and override these defaults.
+defaults=(-vet=off -timeout 20m -p $((2 * $(getconf _NPROCESSORS_ONLN))))
+
+"$gotestsum" --no-color --format-hide-empty-pkg --format-icons text -- "${defaults[@]}" "$@" | filter_skips

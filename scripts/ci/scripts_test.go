@@ -20,7 +20,7 @@ func TestParts(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const sample = "scripts/ci/gotest.sh -vet=off -short ./scripts/ci/testdata/sample -run "
+	const sample = "scripts/ci/gotest.sh -short ./scripts/ci/testdata/sample -run "
 	for _, tc := range []struct {
 		name, ci, recipe string
 		wantPass         bool

@@ -29,7 +29,7 @@
 //
 // # The conditions of a real cluster
 //
-// `make bench-realistic` combines three flags. The delays require root, iproute2 and Linux 5.19.
+// `make bench NAME=realistic` combines three flags. The delays require root, iproute2 and Linux 5.19.
 //
 //   - --slow-fsync suspends each fsync and fdatasync with a seccomp filter, and then lets the real call proceed.
 //   - --rtt gives each node its own network namespace, and delays every packet between nodes. That includes replication

@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
-# run.sh                tests the status page of real nodes in Chromium (needs bin/baton)
-# run.sh clients        tests the TypeScript and Python clients and the data view (needs `make clients-build`)
-# run.sh payments       tests exactly-once payments under faults (needs `make payer-build` and user namespaces)
-# run.sh picture        writes node/docs/failover.png (needs bin/baton)
+# run.sh                tests the status page of real nodes in Chromium
+# run.sh clients        tests the TypeScript and Python clients and the data view
+# run.sh payments       tests exactly-once payments under faults (needs user namespaces)
+# run.sh picture        writes node/docs/failover.png
+#
+# `make test-release PART=browser` builds bin/baton and the other programs that the tests start, and runs all three.
 #
 # The script installs the npm packages in package-lock.json. When run as root on Debian, it also installs whichever of
 # these are missing: Chromium, Node, npm, HAProxy, nginx, sqlite3, ip and Python's cryptography. If it cannot install

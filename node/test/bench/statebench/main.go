@@ -3,18 +3,18 @@
 // prunes. It never pauses or forces a garbage collection during a measurement, and it waits for the compactions that
 // the measurement has caused. It runs only on Linux.
 //
-//	make bench-state                                             # a million accounts, and a node's default settings
-//	make bench-state BENCHFLAGS='--accounts 5000000'
-//	make bench-state BENCHFLAGS='--row-bytes 100'                # update the JSON rows of a map instead
-//	make bench-state BENCHFLAGS='--prune --transfers 5000000'    # show whether disk use levels off
-//	make bench-state BEFORE=COMMIT                               # run an earlier commit at the same time
+//	make bench NAME=state                                           # a million accounts and the default settings
+//	make bench NAME=state BENCHFLAGS='--accounts 5000000'
+//	make bench NAME=state BENCHFLAGS='--row-bytes 100'              # update the JSON rows of a map instead
+//	make bench NAME=state BENCHFLAGS='--prune --transfers 5000000'  # show whether disk use levels off
+//	make bench NAME=state BEFORE=COMMIT                             # run an earlier commit at the same time
 //
 // Flushes, checkpoints and compactions are rare and large, so compare only runs that span several checkpoints.
 //
 // With --blocks, it instead measures the elapsed time to build a block, and to apply it on a follower. That requires an
 // idle machine, so an earlier commit then takes turns with the current one:
 //
-//	make bench-state BENCHFLAGS='--blocks 100' BEFORE=COMMIT ROUNDS=3
+//	make bench NAME=state BENCHFLAGS='--blocks 100' BEFORE=COMMIT ROUNDS=3
 package main
 
 import (

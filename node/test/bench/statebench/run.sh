@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs statebench for `make bench-state`, and passes its arguments on. If BEFORE names a commit, it also builds the
+# Runs statebench for `make bench NAME=state`, and passes its arguments on. If BEFORE names a commit, it also builds the
 # current benchmark against that commit, and runs both at the same time, so that the machine's noise affects both.
 # That commit must contain package statemachine.
 # With --blocks, which measures elapsed time, the two take turns for ROUNDS rounds instead.

@@ -88,7 +88,10 @@ func TestNamesExist(t *testing.T) {
 			}
 		}
 	}
-	makefile := read(t, "Makefile")
+	var targets []string
+	for _, rule := range regexp.MustCompile(`(?m)^([a-z][a-z0-9 -]*):`).FindAllStringSubmatch(read(t, "Makefile"), -1) {
+		targets = append(targets, strings.Fields(rule[1])...)
+	}
 	name := regexp.MustCompile("`(?:(Test\\w+)[`/]|make\\s([a-z0-9\\s-]+))")
 	for _, file := range files(t, ".", ".md") {
 		for _, m := range name.FindAllStringSubmatch(read(t, file), -1) {
@@ -96,7 +99,7 @@ func TestNamesExist(t *testing.T) {
 				t.Errorf("%s: there is no test %s", file, m[1])
 			}
 			for target := range strings.FieldsSeq(m[2]) {
-				if !strings.Contains(makefile, "\n"+target+":") {
+				if !slices.Contains(targets, target) {
 					t.Errorf("%s: make has no target %s", file, target)
 				}
 			}

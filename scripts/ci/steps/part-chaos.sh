@@ -1,0 +1,8 @@
+#!/usr/bin/env bash
+# Tests the chaos tool itself, and injects the faults that the short chaos test of .ci/run omits.
+. scripts/ci/lib.sh
+
+scripts/ci/setup.sh race
+(cd node/test/chaos && racetest -count=1 ./...)
+chaos '--short --injected'
+chaos '--only sustained-loss,power-off,connection-flood --out chaos-report/tolerated'

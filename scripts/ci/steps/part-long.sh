@@ -1,0 +1,10 @@
+#!/usr/bin/env bash
+# Runs the tests that -short skips or shortens, and the short tests of the lab.
+. scripts/ci/lib.sh
+
+scripts/ci/setup.sh tools
+packages=$(scripts/ci/packages.sh long)
+tests=$("$GO" run ./scripts/ci/longtests $packages)
+gotest -timeout 40m -count=1 -run "$tests" $packages
+cd node/test/lab
+gotest -timeout 40m -count=1 -short .
