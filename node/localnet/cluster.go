@@ -42,7 +42,7 @@ type Cluster struct {
 func NewCluster() *Cluster {
 	return &Cluster{
 		HTTP:     &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024, IdleConnTimeout: time.Minute}},
-		launcher: New(),
+		launcher: NewLauncher(),
 		died:     make(chan struct{}),
 
 		StateCacheBytes: settings.SmallStateCacheBytes,

@@ -21,7 +21,7 @@ func TestKillWaitsForOrphans(t *testing.T) {
 	}
 	adopt(1)
 	defer adopt(0)
-	l := localnet.New()
+	l := localnet.NewLauncher()
 	defer l.Close()
 	log := filepath.Join(t.TempDir(), "log")
 	p, err := l.StartLogged(exec.CommandContext(t.Context(), "sh", "-c", "sleep 600 & echo ready; wait"), log, nil)

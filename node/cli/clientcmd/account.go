@@ -61,7 +61,7 @@ func accountCmd(p *cmdutil.Program, use, short, long string, run func(r *account
 		},
 	}
 	nodes.Add(cmd, p, true, 15*time.Second)
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }
 

@@ -52,7 +52,7 @@ func newClientTypeScriptCmd(p *cmdutil.Program) *cobra.Command {
 			return output.Text(cmd, "wrote %s, which imports the package @baton-ha/client\n", file)
 		},
 	}
-	cmdutil.RequireString(cmd, &out, "out", "directory to write (required)")
+	cmdutil.AddRequiredFlag(cmd, &out, "out", "directory to write (required)")
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain")
 	cmdutil.AddGenesisHashFlag(cmd, &hash)
 	cmd.Flags().StringVar(&version, "version", "", "application version (default: the latest)")

@@ -64,7 +64,7 @@ func newProofVerifyCmd(p *cmdutil.Program) *cobra.Command {
 	cmdutil.AddConfigFlag(cmd, &configFile)
 	cmdutil.AddKeysFlag(cmd, &keys)
 	cmd.MarkFlagsMutuallyExclusive("genesis", "config", "processor-key")
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }
 

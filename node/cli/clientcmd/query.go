@@ -83,7 +83,7 @@ func newQueryCmd(p *cmdutil.Program) *cobra.Command {
 	flags.BoolVar(&q.app, "app", false, "call the application's query even if a map has the same name")
 	q.cmd.MarkFlagsMutuallyExclusive("hold", "at-height", "local")
 	q.nodes.Add(q.cmd, p, true, 15*time.Second)
-	cmdutil.AddJSON(q.cmd, &q.asJSON)
+	cmdutil.AddJSONFlag(q.cmd, &q.asJSON)
 	return q.cmd
 }
 

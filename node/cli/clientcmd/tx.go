@@ -219,7 +219,7 @@ func (f *TxFlags) Add(cmd *cobra.Command, p *cmdutil.Program) {
 // addUnkeyed registers all flags except --idempotency-key, which a privileged message cannot have.
 func (f *TxFlags) addUnkeyed(cmd *cobra.Command, p *cmdutil.Program) {
 	f.API.Add(cmd, p, false, time.Minute)
-	cmdutil.AddKey(cmd, &f.Key)
+	cmdutil.AddKeyFlag(cmd, &f.Key)
 	cmd.Flags().StringVar(&f.account, "account", "",
 		"account to send from, 64 hex digits (default: the public key of --key)")
 	cmd.Flags().StringArrayVar(&f.cosigners, "cosigner", nil, "additional key file to sign with; may be repeated")
@@ -239,7 +239,7 @@ func (f *TxFlags) addUnkeyed(cmd *cobra.Command, p *cmdutil.Program) {
 		"last height at which the transaction may execute (default: no limit)")
 	f.addDryRun(cmd)
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "save")
-	cmdutil.AddJSON(cmd, &f.AsJSON)
+	cmdutil.AddJSONFlag(cmd, &f.AsJSON)
 }
 
 func (f *TxFlags) addDryRun(cmd *cobra.Command) {
@@ -297,7 +297,7 @@ func newTxSendCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	tx.Add(cmd, p)
-	cmdutil.RequireString(cmd, &text, "message", "the message, a JSON object (required)")
+	cmdutil.AddRequiredFlag(cmd, &text, "message", "the message, a JSON object (required)")
 	return cmd
 }
 
@@ -326,8 +326,8 @@ func newTxTransferCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	tx.Add(cmd, p)
-	cmdutil.RequireString(cmd, &to, "to", "account of the receiver: 64 hex digits or a 0x address (required)")
-	cmdutil.RequireString(cmd, &amount, "amount", "amount, a whole number (required)")
+	cmdutil.AddRequiredFlag(cmd, &to, "to", "account of the receiver: 64 hex digits or a 0x address (required)")
+	cmdutil.AddRequiredFlag(cmd, &amount, "amount", "amount, a whole number (required)")
 	cmd.Flags().StringVar(&asset, "asset", client.NativeAsset, "asset to transfer")
 	return cmd
 }

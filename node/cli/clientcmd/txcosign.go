@@ -75,11 +75,11 @@ func newTxCosignCmd(p *cmdutil.Program) *cobra.Command {
 			return tx.printReceipt(cmd, receipt)
 		},
 	}
-	cmdutil.AddKey(cmd, &tx.Key)
+	cmdutil.AddKeyFlag(cmd, &tx.Key)
 	tx.API.AddOptional(cmd, p, time.Minute)
 	cmd.Flags().BoolVar(&yes, "yes", false, "sign without asking")
 	tx.addDryRun(cmd)
-	cmdutil.AddJSON(cmd, &tx.AsJSON)
+	cmdutil.AddJSONFlag(cmd, &tx.AsJSON)
 	return cmd
 }
 

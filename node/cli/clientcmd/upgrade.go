@@ -48,7 +48,7 @@ func newUpgradeStatusCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	api.Add(cmd, p, true, 10*time.Second)
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }
 
@@ -87,7 +87,7 @@ func newUpgradeProposeCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	admin.Add(cmd, p)
-	cmdutil.RequireString(cmd, &req.Version, "to", "the new version (required)")
+	cmdutil.AddRequiredFlag(cmd, &req.Version, "to", "the new version (required)")
 	cmd.Flags().Var(duration.Flag(&wait, 0), "wait",
 		"how long to wait until the chain runs the version (default: return when it is proposed)")
 	cmd.Flags().BoolVar(&req.Force, "force", false,
@@ -142,7 +142,7 @@ func newUpgradeConfirmCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	tx.addUnkeyed(cmd, p)
-	cmdutil.RequireString(cmd, &to, "to", "the proposed version (required)")
+	cmdutil.AddRequiredFlag(cmd, &to, "to", "the proposed version (required)")
 	cmd.Flags().Uint64Var(&at, "proposed-at", 0,
 		"height of the block that contains the proposal (default: the pending proposal's)")
 	return cmdutil.Signing(cmd)
@@ -275,7 +275,7 @@ func newUpgradeRehearseCmd(p *cmdutil.Program) *cobra.Command {
 	timeout := cmd.Flags().Lookup("timeout")
 	cobra.CheckErr(timeout.Value.Set(rehearsalTimeout.String()))
 	timeout.DefValue = rehearsalTimeout.String()
-	cmdutil.RequireString(cmd, &req.Version, "to", "the version to try (required)")
+	cmdutil.AddRequiredFlag(cmd, &req.Version, "to", "the version to try (required)")
 	cmd.Flags().Uint64Var((*uint64)(&req.Blocks), "blocks", 1000, "maximum number of blocks to replay")
 	cmd.Flags().BoolVar(&req.Force, "force", false, "run even on the leader, which slows down all clients")
 	return cmdutil.WithProgress(cmd)

@@ -27,7 +27,7 @@ func newDebugPprofCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	cmdutil.AddConfigFlag(cmd, &file)
-	cmdutil.RequireString(cmd, &out, "out", "file to write (required)")
+	cmdutil.AddRequiredFlag(cmd, &out, "out", "file to write (required)")
 	cmd.Flags().IntVar(&seconds, "seconds", 10, "duration of a CPU profile or trace in seconds, 1 to 300")
 	return cmd
 }

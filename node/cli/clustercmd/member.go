@@ -160,7 +160,7 @@ func newMemberPromoteCmd(p *cmdutil.Program) *cobra.Command {
 			"automatically, so you need this command for a node that gave up its vote with `baton member\n"+
 			"leave`.")
 	cmd.Example = "  baton member promote --id node4"
-	cmdutil.RequireString(cmd, &c.req.ID, "id", "id of the learner")
+	cmdutil.AddRequiredFlag(cmd, &c.req.ID, "id", "id of the learner")
 	return cmd
 }
 
@@ -185,7 +185,7 @@ func newMemberRemoveCmd(p *cmdutil.Program) *cobra.Command {
 			"live voters would not form a majority. Unless the node is down, it also fails until a quorum of the\n"+
 			"remaining members stores the node's old blocks.")
 	cmd.Example = "  baton member remove --id node4"
-	cmdutil.RequireString(cmd, &c.req.ID, "id", "id of the member")
+	cmdutil.AddRequiredFlag(cmd, &c.req.ID, "id", "id of the member")
 	cmd.Flags().BoolVar(&c.req.Force, "force", false,
 		"proceed even if only one voter would remain, the others have not caught up, or old blocks may be lost")
 	addAllowFewerCopies(cmd, &c.req.AllowFewerCopies)
@@ -224,7 +224,7 @@ func newMemberMoveCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	admin.Add(cmd, p)
-	cmdutil.RequireString(cmd, &host, "host", "new address or host name (required)")
+	cmdutil.AddRequiredFlag(cmd, &host, "host", "new address or host name (required)")
 	cmd.Flags().BoolVar(&force, "force", false,
 		"proceed even if the chain would stall while the node is stopped, or if HOST does not resolve")
 	return cmd

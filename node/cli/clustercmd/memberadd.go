@@ -45,7 +45,7 @@ func newMemberAddCmd(p *cmdutil.Program) *cobra.Command {
 	cmd.Example = "  baton member add --id node4 --host 10.0.0.4 --out node4\n" +
 		"  baton member add --id node4,node5 --host 127.0.0.1:7030,127.0.0.1:7040 --out node4,node5\n" +
 		"  baton member add --id node4 --addr 10.0.0.4:7000 --key $(baton key show --key node4/keys/node.json)"
-	cmdutil.RequireString(cmd, &c.req.ID, "id", "id of the node")
+	cmdutil.AddRequiredFlag(cmd, &c.req.ID, "id", "id of the node")
 	flags := cmd.Flags()
 	flags.StringSliceVar(&c.hosts, "host", nil,
 		"address or host name of the new machine; HOST:PORT also sets its base port"+cmdutil.NATHelp)
@@ -204,10 +204,10 @@ func newMemberReplaceCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	admin.Add(cmd, p)
-	cmdutil.RequireString(cmd, &next.ID, "id", "id of the member (required)")
+	cmdutil.AddRequiredFlag(cmd, &next.ID, "id", "id of the member (required)")
 	cmd.Flags().StringVar(&next.Host, "host", "",
 		"address or host name of the new machine; HOST:PORT also sets its base port"+cmdutil.NATHelp)
-	cmdutil.RequireString(cmd, &next.Out, "out", "directory to write, which must be empty or new (required)")
+	cmdutil.AddRequiredFlag(cmd, &next.Out, "out", "directory to write, which must be empty or new (required)")
 	cmd.Flags().BoolVar(&opts.Force, "force", false,
 		"proceed even if the member is healthy, membership changes are paused, or old blocks may be lost;\n"+
 			"without --host, even if the chain would stall until the member restarts")

@@ -42,7 +42,7 @@ func newMemberSyncCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	cmdutil.AddConfigFlag(cmd, &local.ConfigFile)
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }
 

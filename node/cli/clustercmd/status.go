@@ -72,7 +72,7 @@ func newStatusCmd(p *cmdutil.Program) *cobra.Command {
 	}
 	flags.Add(cmd, p, true, 10*time.Second) // long enough for DNS to fall back from a dead name server, which takes 5 s
 	cmd.Flags().Lookup("timeout").Usage = "how long to wait for each node's response"
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print the status every second, until interrupted")
 	cmd.Flags().Var(duration.Flag(&limit, 0), "wait",
 		"how long to wait for an OK verdict, and for learners to catch up")

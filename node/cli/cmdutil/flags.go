@@ -1,7 +1,9 @@
 package cmdutil
 
 import (
+	"encoding/json"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -65,7 +67,42 @@ func (f *AdminFlags) Add(cmd *cobra.Command, p *Program) {
 	f.Binary = &p.Binary
 	AddConfigFlag(cmd, &f.ConfigFile)
 	cmd.Flags().Var(duration.Flag(&f.Timeout, 40*time.Second), "timeout", "how long to wait for the node's response")
-	AddJSON(cmd, &f.AsJSON)
+	AddJSONFlag(cmd, &f.AsJSON)
+}
+
+// AddJSONFlag adds the --json flag, which every command that prints data supports.
+func AddJSONFlag(cmd *cobra.Command, asJSON *bool) {
+	cmd.Flags().BoolVar(asJSON, "json", false, "print JSON")
+}
+
+// AddKeyFlag adds the required --key flag.
+func AddKeyFlag(cmd *cobra.Command, file *string) {
+	AddRequiredFlag(cmd, file, "key", "key file (required)")
+}
+
+// AddRequiredFlag adds a required string flag.
+func AddRequiredFlag(cmd *cobra.Command, value *string, name, usage string) {
+	cmd.Flags().StringVar(value, name, "", usage)
+	cobra.CheckErr(cmd.MarkFlagRequired(name))
+}
+
+// AddAppFlag adds the --app flag. Pass its value to [ReadAppSection].
+func AddAppFlag(cmd *cobra.Command, app *string) {
+	cmd.Flags().StringVar(app, "app", "",
+		"application settings for the app section of genesis.json: a file or inline JSON")
+}
+
+// ReadAppSection returns the JSON object given in --app, which is either inline JSON or the path of a file. The result
+// is empty if the flag was not set.
+func ReadAppSection(app string) (json.RawMessage, error) {
+	if app == "" || strings.HasPrefix(strings.TrimSpace(app), "{") {
+		return json.RawMessage(app), nil
+	}
+	text, err := os.ReadFile(app)
+	if err != nil {
+		return nil, fmt.Errorf("--app: %w", err)
+	}
+	return text, nil
 }
 
 // AddPassphraseFlag adds the --passphrase-from flag. There is no flag for the passphrase itself, because other users

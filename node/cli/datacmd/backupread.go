@@ -49,8 +49,8 @@ const storeHelp = "--from is the backup store (the directory or s3://BUCKET/PATH
 
 func (f *storeFlags) add(cmd *cobra.Command, p *cmdutil.Program) {
 	f.program = p
-	cmdutil.RequireString(cmd, &f.from, "from", "the backup store, or one of its prefixes (required)")
-	cmdutil.RequireString(cmd, &f.keyFile, "key", "backup key file (required)")
+	cmdutil.AddRequiredFlag(cmd, &f.from, "from", "the backup store, or one of its prefixes (required)")
+	cmdutil.AddRequiredFlag(cmd, &f.keyFile, "key", "backup key file (required)")
 }
 
 // withSurvey loads the backup key, lists the contents of the store, and calls use. It then prints any problems found
@@ -124,7 +124,7 @@ func (f *replayFlags) add(cmd *cobra.Command, p *cmdutil.Program) {
 		"previous backup key file, to go back to before the key was replaced; may be repeated")
 	cmd.Flags().StringSliceVar(&f.force, "force", nil,
 		"safety checks to override, as described in BACKUP.md: listener, key, unread, undone, upgrade")
-	cmdutil.AddJSON(cmd, &f.asJSON)
+	cmdutil.AddJSONFlag(cmd, &f.asJSON)
 }
 
 // commandFor returns the running command, with the flags that select a choice.

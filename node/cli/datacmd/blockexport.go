@@ -49,13 +49,13 @@ func newBlockExportCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	directory.add(cmd, p)
-	cmdutil.RequireString(cmd, &out, "out", "file to create")
+	cmdutil.AddRequiredFlag(cmd, &out, "out", "file to create")
 	cmd.Flags().Uint64Var((*uint64)(&r.From), "from", 0,
 		"first height (default: the oldest stored block, or with --state the latest stored state)")
 	cmd.Flags().Uint64Var((*uint64)(&r.To), "to", 0, "last height (default: the latest final block)")
 	cmd.Flags().BoolVar(&r.State, "state", false, "start the export from a stored state")
 	cmd.Flags().BoolVar(&history, "history", false, "export blocks for import into a running node")
 	cmd.MarkFlagsMutuallyExclusive("state", "history")
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmdutil.WithProgress(cmd)
 }

@@ -77,8 +77,8 @@ func newBlockImportCmd(p *cmdutil.Program) *cobra.Command {
 	}
 	directory.add(cmd, p)
 	cmdutil.AddKeysFlag(cmd, &keys)
-	cmdutil.RequireString(cmd, &in, "in", "file to read, or - for stdin")
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddRequiredFlag(cmd, &in, "in", "file to read, or - for stdin")
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmdutil.WithProgress(cmd)
 }
 

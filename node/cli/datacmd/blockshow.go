@@ -69,7 +69,7 @@ func newBlockShowCmd(p *cmdutil.Program) *cobra.Command {
 	flags.Add(cmd, p, true, 10*time.Second)
 	cmd.Flags().StringVar(&genesis, "genesis", "", "genesis.json of the chain, to verify the block's signature")
 	cmdutil.AddGenesisHashFlag(cmd, &hash)
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }
 

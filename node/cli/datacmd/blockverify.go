@@ -65,7 +65,7 @@ func newBlockVerifyCmd(p *cmdutil.Program) *cobra.Command {
 	directory.add(cmd, p)
 	cmdutil.AddKeysFlag(cmd, &keys)
 	cmd.Flags().BoolVar(&execute, "execute", false, "also re-execute all committed blocks")
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmdutil.WithProgress(cmd)
 }
 

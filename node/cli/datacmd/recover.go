@@ -88,7 +88,7 @@ type decisionFlags struct{ config, chainID string }
 
 func (f *decisionFlags) add(cmd *cobra.Command) {
 	cmdutil.AddConfigFlag(cmd, &f.config)
-	cmdutil.RequireString(cmd, &f.chainID, "chain-id", "id of the chain, as a confirmation (required)")
+	cmdutil.AddRequiredFlag(cmd, &f.chainID, "chain-id", "id of the chain, as a confirmation (required)")
 }
 
 func (f *decisionFlags) open(p *cmdutil.Program) (*config.Node, recovery.Config, error) {
@@ -143,7 +143,7 @@ func newRecoverShowCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	cmdutil.AddConfigFlag(cmd, &file)
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }
 
@@ -365,7 +365,7 @@ func newRecoverStartCmd(p *cmdutil.Program) *cobra.Command {
 		"data directory or export file to take more blocks from; may be repeated")
 	cmd.Flags().StringSliceVar(&force, "force", nil,
 		"safety checks to override, as named in their error messages: listener, key, stale, tail, undone")
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmdutil.WithProgress(cmd)
 }
 

@@ -100,7 +100,7 @@ func newRestoreCmd(p *cmdutil.Program) *cobra.Command {
 	f.add(cmd, p)
 	cmd.Flags().StringSliceVar(&f.hosts, "hosts", nil,
 		"addresses of the new machines, for node1, node2 ... (required)"+cmdutil.NATHelp)
-	cmdutil.RequireString(cmd, &f.out, "out", "directory to create (required)")
+	cmdutil.AddRequiredFlag(cmd, &f.out, "out", "directory to create (required)")
 	return cmdutil.WithProgress(cmd)
 }
 

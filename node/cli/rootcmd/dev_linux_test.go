@@ -53,7 +53,7 @@ func (d *devFixture) start(app string, args ...string) {
 	cmd.Env = append(cmd.Environ(), asBaton+"="+app, "TMPDIR="+d.temp)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	d.output = filepath.Join(d.t.TempDir(), "output")
-	launcher := localnet.New()
+	launcher := localnet.NewLauncher()
 	d.t.Cleanup(launcher.Close)
 	process, err := launcher.StartLogged(cmd, d.output, nil)
 	d.must(err)

@@ -35,6 +35,6 @@ func newDocsManCmd(p *cmdutil.Program) *cobra.Command {
 			return doc.GenManTree(root, head, out)
 		},
 	}
-	cmdutil.RequireString(cmd, &out, "out", "directory to write (required)")
+	cmdutil.AddRequiredFlag(cmd, &out, "out", "directory to write (required)")
 	return cmd
 }

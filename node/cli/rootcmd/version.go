@@ -37,6 +37,6 @@ func newVersionCmd(p *cmdutil.Program) *cobra.Command {
 				runtime.GOOS, runtime.GOARCH)
 		},
 	}
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }

@@ -97,7 +97,7 @@ func newConfigGetCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	cmdutil.AddConfigFlag(cmd, &file)
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }
 
@@ -145,7 +145,7 @@ func newConfigSetCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	cmdutil.AddConfigFlag(cmd, &file)
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	cmd.Flags().BoolVar(&opts.Force, "force", false,
 		"validate only the values, not whether the node could start on this machine")
 	cmd.Flags().BoolVar(&opts.DryRun, "dry-run", false,

@@ -43,7 +43,7 @@ func newDevCmd(p *cmdutil.Program) *cobra.Command {
 			if cmd.Flags().Changed("nodes") && opts.Nodes < 1 {
 				return fmt.Errorf("--nodes is %d: want at least 1", opts.Nodes)
 			}
-			if opts.App, err = cmdutil.ReadSection(app); err != nil {
+			if opts.App, err = cmdutil.ReadAppSection(app); err != nil {
 				return err
 			}
 			opts.Banner = func(c dev.Chain, version string, isNew bool) string {
@@ -57,7 +57,7 @@ func newDevCmd(p *cmdutil.Program) *cobra.Command {
 	cmd.Flags().IntVar(&opts.BasePort, "base-port", 0,
 		fmt.Sprintf("first port; the page and the API are at base-port+2 (default %d)", dev.DefaultBasePort))
 	cmd.Flags().StringVar(&opts.Version, "version", "", "application version of a new chain (default: the latest)")
-	cmdutil.AddApp(cmd, &app)
+	cmdutil.AddAppFlag(cmd, &app)
 	return cmd
 }
 

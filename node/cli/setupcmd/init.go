@@ -71,7 +71,7 @@ func newInitCmd(p *cmdutil.Program) *cobra.Command {
 				}
 				opts.RootKeys = append(opts.RootKeys, key)
 			}
-			if opts.App, err = cmdutil.ReadSection(app); err != nil {
+			if opts.App, err = cmdutil.ReadAppSection(app); err != nil {
 				return err
 			}
 			opts.Apps = p.Apps
@@ -87,13 +87,13 @@ func newInitCmd(p *cmdutil.Program) *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.IntVar(&opts.Nodes, "nodes", 3, "number of nodes")
-	cmdutil.RequireString(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
+	cmdutil.AddRequiredFlag(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
 	f.StringVar(&opts.ChainID, "chain-id", "", "id of the chain (default: baton- and 8 random digits)")
 	f.StringSliceVar(&opts.Hosts, "hosts", nil, "one address or host name for each node: a,b,c"+cmdutil.NATHelp)
 	f.IntVar(&opts.BasePort, "base-port", 7000, "first port")
 	f.StringArrayVar(&fund, "fund", nil,
 		"PUBKEYHEX=AMOUNT[:ASSET]: initial balance of an account, by default of the asset native; may be repeated")
-	cmdutil.AddApp(cmd, &app)
+	cmdutil.AddAppFlag(cmd, &app)
 	f.BoolVar(&opts.Systemd, "systemd", false,
 		"with --hosts: lay out each nodeI for the packaged systemd unit, to be copied to /etc/baton on its host")
 	f.StringVar(&listeners, "listeners", "", "K/N: create N listener keys with a quorum of K")
@@ -105,7 +105,7 @@ func newInitCmd(p *cmdutil.Program) *cobra.Command {
 	f.IntVar(&opts.Replicas, "replicas", 0, "number of replicas, which serve the API but do not vote")
 	f.IntVar(&opts.Indexers, "indexers", 0,
 		"number of indexers, which store the transaction history in an SQL database")
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }
 

@@ -51,9 +51,9 @@ func newTokenIssueCmd() *cobra.Command {
 			return output.Result(cmd, asJSON, result, "%s\n", token)
 		},
 	}
-	cmdutil.RequireString(cmd, &name, "name", "name of the client (required)")
-	cmdutil.RequireString(cmd, &scopes, "scopes", "any of submit,read,monitor (required)")
+	cmdutil.AddRequiredFlag(cmd, &name, "name", "name of the client (required)")
+	cmdutil.AddRequiredFlag(cmd, &scopes, "scopes", "any of submit,read,monitor (required)")
 	cmd.Flags().StringVar(&out, "out", "", "file to write the token to")
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }

@@ -50,6 +50,6 @@ func newBridgeAuditCmd(p *cmdutil.Program) *cobra.Command {
 		},
 	}
 	to.add(cmd, p)
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }

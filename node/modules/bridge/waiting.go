@@ -63,7 +63,7 @@ func newBridgeWaitingCmd() *cobra.Command {
 	current.add(cmd)
 	addRPCFlag(cmd, &rpc)
 	addTimeoutFlag(cmd, &timeout)
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	cmd.Flags().StringVar(&name, "name", "", "name of the bridge (default: the only one)")
 	cmd.Flags().StringVar(&sets, "sets", "", "change file to compare with the pending keys")
 	return cmd

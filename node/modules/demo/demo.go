@@ -58,7 +58,7 @@ func newDemoCmd(p *cmdutil.Program) *cobra.Command {
 			if opts.Binary, err = os.Executable(); err != nil {
 				return fmt.Errorf("locate the executable: %w", err)
 			}
-			if opts.Section, err = cmdutil.ReadSection(app); err != nil {
+			if opts.Section, err = cmdutil.ReadAppSection(app); err != nil {
 				return err
 			}
 			if opts.Upgrades > 0 && !cmd.Flags().Changed("kills") {
@@ -90,11 +90,11 @@ func newDemoCmd(p *cmdutil.Program) *cobra.Command {
 	f.IntVar(&opts.BasePort, "base-port", 0, "first port (default: free ports)")
 	f.StringVar(&opts.Dir, "dir", "",
 		"directory for the files, which must be empty or new and is kept (default: a temporary one)")
-	cmdutil.AddApp(cmd, &app)
+	cmdutil.AddAppFlag(cmd, &app)
 	f.BoolVar(&opts.Keep, "keep", false, "keep the temporary directory")
 	f.IntVar(&opts.Upgrades, "upgrade", 0,
 		"show a switch to a new version of the application; --upgrade=3 shows three, one after the other")
 	f.Lookup("upgrade").NoOptDefVal = "1"
-	cmdutil.AddJSON(cmd, &asJSON)
+	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
 }

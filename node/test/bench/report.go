@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	simload "github.com/baton-ha/baton/node/localnet/load"
+	localload "github.com/baton-ha/baton/node/localnet/load"
 	"github.com/baton-ha/baton/node/test/bench/internal/load"
 )
 
@@ -224,5 +224,5 @@ func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond)
 
 // percentile returns the p-th percentile in milliseconds.
 func percentile(all []time.Duration, p int) float64 {
-	return ms(simload.Percentile(slices.Sorted(slices.Values(all)), p))
+	return ms(localload.Percentile(slices.Sorted(slices.Values(all)), p))
 }

@@ -72,7 +72,7 @@ func (t *testbed) open(fs *flag.FlagSet, args []string) (err error) {
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
-	t.launcher = localnet.New()
+	t.launcher = localnet.NewLauncher()
 	if t.temporary = t.dir == ""; t.temporary {
 		if t.dir, err = os.MkdirTemp("", "baton-bench-"); err != nil {
 			return err

@@ -32,7 +32,7 @@ func startPayers(s *site, binary string) *payerService {
 	s.must(err)
 	s.must(db.PingContext(s.t.Context()))
 	p := &payerService{site: s, db: db, log: filepath.Join(dir, "log")}
-	launcher := localnet.New()
+	launcher := localnet.NewLauncher()
 	var processes []*localnet.Process
 	s.t.Cleanup(func() {
 		for _, process := range processes {

@@ -173,7 +173,7 @@ func TestNeighbouringReleases(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), older, args...).CombinedOutput(); err != nil {
 		t.Fatalf("init: %v\n%s", err, out)
 	}
-	c := &mixedCluster{t: t, l: localnet.New()}
+	c := &mixedCluster{t: t, l: localnet.NewLauncher()}
 	t.Cleanup(c.l.Close)
 	for i := range 3 {
 		c.configs = append(c.configs, filepath.Join(dir, fmt.Sprintf("node%d", i+1), "config.json"))

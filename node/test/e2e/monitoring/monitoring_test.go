@@ -282,7 +282,7 @@ func runPrometheus(t *testing.T, dir string, port int, settings string, flags ..
 	t.Helper()
 	p := prometheus(fmt.Sprintf("127.0.0.1:%d", port))
 	must(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(settings), 0o600))
-	l := localnet.New()
+	l := localnet.NewLauncher()
 	t.Cleanup(l.Close)
 	flags = append(flags, "--web.listen-address", string(p), "--config.file", filepath.Join(dir, "prometheus.yml"),
 		"--storage.tsdb.path", filepath.Join(dir, "data"))

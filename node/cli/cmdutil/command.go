@@ -1,9 +1,7 @@
 package cmdutil
 
 import (
-	"encoding/json"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -44,37 +42,4 @@ func WithUsage(check cobra.PositionalArgs) cobra.PositionalArgs {
 		}
 		return nil
 	}
-}
-
-// AddJSON adds the --json flag, which every command that prints data supports.
-func AddJSON(cmd *cobra.Command, asJSON *bool) {
-	cmd.Flags().BoolVar(asJSON, "json", false, "print JSON")
-}
-
-// AddKey adds the required --key flag.
-func AddKey(cmd *cobra.Command, file *string) { RequireString(cmd, file, "key", "key file (required)") }
-
-// RequireString adds a required string flag.
-func RequireString(cmd *cobra.Command, value *string, name, usage string) {
-	cmd.Flags().StringVar(value, name, "", usage)
-	cobra.CheckErr(cmd.MarkFlagRequired(name))
-}
-
-// AddApp adds the --app flag. Pass its value to [ReadSection].
-func AddApp(cmd *cobra.Command, app *string) {
-	cmd.Flags().StringVar(app, "app", "",
-		"application settings for the app section of genesis.json: a file or inline JSON")
-}
-
-// ReadSection returns the JSON object given in --app, which is either inline JSON or the path of a file. The result is
-// empty if the flag was not set.
-func ReadSection(app string) (json.RawMessage, error) {
-	if app == "" || strings.HasPrefix(strings.TrimSpace(app), "{") {
-		return json.RawMessage(app), nil
-	}
-	text, err := os.ReadFile(app)
-	if err != nil {
-		return nil, fmt.Errorf("--app: %w", err)
-	}
-	return text, nil
 }

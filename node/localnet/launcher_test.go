@@ -10,7 +10,7 @@ import (
 )
 
 func TestProcess(t *testing.T) {
-	l := localnet.New()
+	l := localnet.NewLauncher()
 	defer l.Close()
 	exits := make(chan *localnet.Process, 1)
 	log := filepath.Join(t.TempDir(), "log")

@@ -1,8 +1,3 @@
-// Package localnet runs clusters of node processes for the dev command, the demo, the benchmarks and the chaos tests. A
-// [Cluster] creates the nodes' files and records unexpected exits, a [Node] starts and stops one node, and a [Watcher]
-// polls the nodes' status. A [Launcher] starts any other child process.
-//
-// On Linux, child processes never outlive the process that started them, even if that process is killed.
 package localnet
 
 import (
@@ -37,8 +32,8 @@ func (t thread) Start(cmd *exec.Cmd) error {
 	return <-started
 }
 
-// New returns a Launcher. Call Close to release its thread.
-func New() *Launcher {
+// NewLauncher returns a Launcher. Call Close to release its thread.
+func NewLauncher() *Launcher {
 	l := &Launcher{thread: make(thread)}
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the thread exits with this goroutine
