@@ -1,5 +1,5 @@
-// Package config reads the files and environment variables that configure a node. Package
-// config/provision writes those files for new clusters and nodes. There are three kinds of file:
+// Package config reads the files and environment variables that configure a node. Package config/provision writes those
+// files for new clusters and nodes. There are three kinds of file:
 //
 //   - config.json, one per node. [Program.Load] uses viper to layer the defaults, the file and the environment, and
 //     validates the result.

@@ -15,8 +15,7 @@ const BucketScheme = "s3://"
 // IsBucketURL reports whether text is the URL of a bucket and not a file name.
 func IsBucketURL(text string) bool { return strings.HasPrefix(text, BucketScheme) }
 
-// ObjectStore holds the address and credentials of an S3-compatible service. Package
-// node/modules/s3/internal/objectstore uses it to open buckets.
+// ObjectStore holds the address and credentials of an S3-compatible service. The s3 module uses it to open buckets.
 type ObjectStore struct {
 	// Endpoint is the URL of the service, such as https://s3.example.com:9000. If the scheme is omitted, https is
 	// assumed. If Endpoint is empty, Amazon's endpoint for the region is used.

@@ -1,6 +1,6 @@
-// Replays runs of the real cores, as recorded by node/test/sim/protocol, against the specification. Every step must be an
-// enabled action. Quint's evaluator also checks the statements of the proof on the resulting states, independently of
-// our translator.
+// Replays runs of the real cores, as recorded by node/test/sim/protocol, against the specification. Every step must be
+// an enabled action. Quint's evaluator also checks the statements of the proof on the resulting states, independently
+// of our translator.
 //
 //   node replay.js --first N DIR       the N lowest seeds
 //   node replay.js --shortest N DIR    N short runs that together contain every kind of step

@@ -1,5 +1,5 @@
-/// Maps the steps that node/test/sim/protocol records from the real cores to the actions of baton.qnt. replay.js calls one
-/// action of this module per step, and rejects the run if the action is not enabled.
+/// Maps the steps that node/test/sim/protocol records from the real cores to the actions of baton.qnt. replay.js calls
+/// one action of this module per step, and rejects the run if the action is not enabled.
 ///
 /// A step names no majorities: they are looked up among the messages that the specification has seen so far.
 module replay {

@@ -1,5 +1,5 @@
-// Package codec has the small parts of the formats that packages chain and statemachine share with the modules. Their
-// results are in state roots and in the texts of rejections.
+// Package codec contains the encoding and validation helpers that packages chain and statemachine share with the
+// modules. Their results affect state roots and rejection messages.
 package codec
 
 import (

@@ -11,7 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/chain/internal/appdef"
 )
 
-// The types in which a node reads and compares an App's maps.
+// These types are used to read and compare an App's maps.
 type (
 	PageRequest = appdef.PageRequest
 	MapEntry    = appdef.MapEntry

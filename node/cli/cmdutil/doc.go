@@ -1,4 +1,5 @@
-// Package cmdutil contains what the groups of commands share, and what a module needs in order to extend a binary.
+// Package cmdutil contains the flags and helpers that the groups of commands share, and the interfaces through which a
+// module extends a binary.
 //
 // Every command is constructed with a [Program], which describes the binary: its name, its application and its
 // modules. A [Module] adds itself with [Register], and implements interfaces such as [Commands] or [NodeModule].

@@ -77,7 +77,9 @@ type diskCluster struct {
 // newDiskCluster starts a cluster. env contains settings for all nodes.
 func newDiskCluster(t *testing.T, nodes, replicas int, env ...string) *diskCluster {
 	t.Helper()
-	c := &diskCluster{Cluster: localnet.NewCluster(), t: t, program: New("baton", allModules, newRowsApp()), dir: t.TempDir()}
+	c := &diskCluster{
+		Cluster: localnet.NewCluster(), t: t, program: New("baton", allModules, newRowsApp()), dir: t.TempDir(),
+	}
 	base, err := localnet.FindPorts(t.Context(), nodes+replicas)
 	c.must(err)
 	c.must(c.Init(c.program.Binary.Program, os.Args[:1], provision.InitOptions{

@@ -18,8 +18,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 )
 
-// Store holds backup files. It is implemented by [Dir] and by the S3 bucket in node/modules/s3/internal/objectstore.
-// File names are slash-separated paths. A Store is safe for concurrent use.
+// Store holds backup files. It is implemented by [Dir] and by the S3 bucket in node/modules/s3. File names are
+// slash-separated paths. A Store is safe for concurrent use.
 type Store interface {
 	// List returns the base names of the files and subdirectories in dir, in any order. The root directory is "". Any
 	// other directory that does not exist is reported as empty.

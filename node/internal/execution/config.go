@@ -211,7 +211,7 @@ var (
 // heightBelow returns h-n, or 0 if n is greater than h.
 func heightBelow(h, n block.Height) block.Height { return max(h, n) - n }
 
-// Pin returns an error if a block contradicts the one that an operator trusts. A nil Pin accepts every block.
+// Pin returns an error if a block contradicts the operator's trusted block. A nil Pin accepts every block.
 type Pin func(block.Height, block.Hash) error
 
 // Check calls p, unless it is nil.

@@ -1,6 +1,6 @@
 // Package server serves a node's HTTP API. It also serves admin requests on a Unix socket in the data directory.
 //
-//	client ──> fairshare.Listener ──> router ──> handler ──> Backend (package node)
+//	client ──> fairshare.Listener ──> router ──> handler ──> Backend (a processor or a replica)
 //	                                    │
 //	                                    └─ limits, JSON errors, metrics
 //

@@ -1,5 +1,5 @@
-// Package demo is the module with the command demo, which `make run` runs. The demo itself is in
-// node/modules/demo/internal/scenario.
+// Package demo is the module that adds the `demo` command, which `make run` runs. Package internal/scenario implements
+// the demo itself.
 //
 // Including the module also enables the hidden --versions flag, with which `demo --upgrade` runs the application under
 // other version names.

@@ -295,7 +295,8 @@ func (s *soak) database() string { return "sqlite:" + filepath.Join(s.indexer.Da
 // awaitIndex waits until the index starts at block 0 and includes the given height.
 func (s *soak) awaitIndex(ctx context.Context, height client.Height) error {
 	query := fmt.Sprintf("SELECT height FROM blocks WHERE height IN (0, %d)", height)
-	return localnet.Await(ctx, recoveryLimit, fmt.Sprintf("blocks 0 and %d in the index", height), func() (bool, error) {
+	what := fmt.Sprintf("blocks 0 and %d in the index", height)
+	return localnet.Await(ctx, recoveryLimit, what, func() (bool, error) {
 		rows, err := indextest.Rows(ctx, s.database(), query)
 		return len(rows) == 2, err
 	})

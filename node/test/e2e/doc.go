@@ -4,6 +4,6 @@
 // audit every node's chain against the clients' receipts; see testCluster. The others follow the guides for backups
 // and disasters, or mix releases and architectures in one cluster.
 //
-// The subpackages check the guides (doctest) and the metrics, alerts and dashboards (monitoring). The command
-// wallettest starts the chains for the browser wallet test.
+// The subpackages check the guides (doctest) and the metrics, alerts and dashboards (monitoring). The command year
+// provides the clients and checks for the lab's year of maintenance.
 package e2e

@@ -26,7 +26,7 @@ import (
 var (
 	agedAccounts  = flag.Int("accounts", 3000, "number of accounts in the state")
 	agedBlocks    = flag.Int("blocks", 100, "length of the chain")
-	agedDir       = flag.String("aged", "", "use the cluster that node/test/internal/aged/agechain has created in `DIR`, with the key DIR.json")
+	agedDir       = flag.String("aged", "", "use the cluster that agechain has created in `DIR`, with the key DIR.json")
 	blockInterval = flag.Duration("block-interval", 500*time.Millisecond, "period of the backup timers")
 )
 

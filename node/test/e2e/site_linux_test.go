@@ -36,8 +36,8 @@ type site struct {
 func newSite(t *testing.T, binary string) *site {
 	t.Helper()
 	s := &site{
-		Cluster: localnet.NewCluster(), t: t, binary: binary, program: config.Program{Name: "baton"}, patience: patience,
-		store: t.TempDir(), backupKey: filepath.Join(t.TempDir(), "backup.key"),
+		Cluster: localnet.NewCluster(), t: t, binary: binary, program: config.Program{Name: "baton"},
+		patience: patience, store: t.TempDir(), backupKey: filepath.Join(t.TempDir(), "backup.key"),
 	}
 	var err error
 	s.shop, _, err = ed25519.GenerateKey(nil)

@@ -1,6 +1,6 @@
 // Package sim runs complete nodes in virtual time, inside a testing/synctest bubble. It uses the production code of
-// packages node and replica, including gossip, peer links, the database and the HTTP API. Only the underlying machine
-// is simulated, by package simulated.
+// packages processor and replica, including gossip, peer links, the database and the HTTP API. Only the underlying
+// machine is simulated, by package simulated.
 //
 //	seed ──> plan: cluster, faults ──> machines: network, disks, clocks ──> nodes, replicas <── clients (package load)
 //	                                                                              │                   │

@@ -27,7 +27,7 @@ var (
 	rules    = flag.String("break", "", "comma-separated rules to disable; requires the node/test/mutants overlay")
 	only     = flag.String("only", "", "inject only the faults with these comma-separated IDs")
 	shorten  = flag.Duration("shorten", 2*time.Minute, "time limit for minimizing the faults of a failed seed")
-	patched  = flag.Bool("patched", false, "the test binary was built with the patched runtime from node/test/sim/virtual")
+	patched  = flag.Bool("patched", false, "the test binary was built with the runtime from node/test/sim/virtual")
 	operator = flag.Bool("operator", false, "simulate manual operations such as recoveries (RandomOperatorPlan)")
 	theft    = flag.Bool("attacker", false, "simulate an attacker who has stolen revoked node keys (RandomAttackerPlan)")
 	dated    = flag.Bool("dated", false, "simulate an application that depends on the date (RandomDatedPlan)")

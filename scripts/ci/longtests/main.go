@@ -1,7 +1,7 @@
 // Command longtests prints a pattern for `go test -run` that selects the tests that -short skips or shortens, so that
 // CI does not repeat the remaining tests. Its arguments are package directories:
 //
-//	go test -run "$(go run ./scripts/ci/longtests node config)" ./node ./config
+//	go test -run "$(go run ./scripts/ci/longtests raftify config)" ./raftify ./config
 //
 // A test is selected if it refers to testing.Short, directly or through other declarations in the package's test files.
 // References are matched by name alone, which may select a few more tests than necessary.

@@ -1,6 +1,6 @@
 // Package ledger implements the on-chain part of the bridge: its messages, its state and its section of the genesis
 // file. It is a [chain.Module], and is deterministic like the executor. Like the rest of the bridge, it is
-// experimental and may change in any release.
+// experimental.
 //
 //	attest    listeners vote for the contract's events, which are executed once a quorum agrees
 //	withdraw  a user opens a withdrawal; an App calls [Withdraw] instead
@@ -11,5 +11,5 @@
 // [Open] reads the bridges in a chain state, and [Bridges] reads those in a genesis file. FORMAT.md specifies the
 // messages and the state encoding, and ../PROTOCOL.md specifies the rules.
 //
-// Applications should use only [Withdraw] and the events. Everything else may change with every release.
+// Applications should use only [Withdraw] and the events.
 package ledger

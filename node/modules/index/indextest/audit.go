@@ -20,7 +20,7 @@ import (
 )
 
 // Audit checks every row of the index database at location against the blocks and events fetched through c, and checks
-// the balances against the chain's state. It deliberately shares no code with package index. The index must be fully
+// the balances against the chain's state. It deliberately shares no code with package sqlindex. The index must be fully
 // caught up, and the chain must not grow during the audit.
 func Audit(ctx context.Context, location string, c *client.Client) error {
 	a := &auditor{

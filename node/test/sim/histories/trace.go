@@ -1,6 +1,6 @@
-// Package histories contains the two checks that are kept out of package checker so that they are not linked into the
-// baton binary: the trace check, which depends on the simulator, and the linearizability check, which depends on
-// porcupine.
+// Package histories contains the two checks that are kept out of package localnet/checker so that they are not linked
+// into the baton binary: the trace check, which depends on the simulator, and the linearizability check, which depends
+// on porcupine.
 package histories
 
 import (

@@ -57,9 +57,9 @@ func TestSimulation(t *testing.T) {
 				sum.add(r)
 				mu.Unlock()
 				if r.Violation != "" {
-					t.Errorf("seed %d: %s\n\treplay: go test ./node/test/sim/protocol -run TestSimulation -seeds %d-%d -v",
-						seed,
-						r.Violation, seed, seed)
+					t.Errorf("seed %d: %s\n\t"+
+						"replay: go test ./node/test/sim/protocol -run TestSimulation -seeds %d-%d -v",
+						seed, r.Violation, seed, seed)
 				}
 			}
 		})

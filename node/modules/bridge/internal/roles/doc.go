@@ -1,5 +1,4 @@
-// Package roles implements the node roles that connect a baton chain to a contract on an external chain. It is
-// experimental, and may change in any release.
+// Package roles implements the node roles that connect a baton chain to a contract on an external chain.
 //
 //	external chain --events--> listener  --attest-->  chain      a quorum of matching votes credits a deposit
 //	chain --open withdrawals--> approver --approve--> chain      a quorum of signatures makes a withdrawal payable

@@ -1,4 +1,4 @@
-// Package postgres connects the index to PostgreSQL. It is separate from package index so that the unit tests of
+// Package postgres connects the index to PostgreSQL. It is separate from package sqlindex so that the unit tests of
 // applications, which import that package through apptest, do not compile pgx.
 package postgres
 
@@ -13,10 +13,10 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 )
 
-// Driver implements index.PostgresDriver with pgx.
+// Driver implements sqlindex.PostgresDriver with pgx.
 type Driver struct{}
 
-// Open implements index.PostgresDriver.
+// Open implements sqlindex.PostgresDriver.
 func (Driver) Open(url, session string) (name string, writer, reader *sql.DB, err error) {
 	cfg, err := pgx.ParseConfig(url)
 	if err != nil {
@@ -30,7 +30,7 @@ func (Driver) Open(url, session string) (name string, writer, reader *sql.DB, er
 	return fmt.Sprintf("%s on %s:%d", cfg.Database, cfg.Host, cfg.Port), stdlib.OpenDB(*cfg), reader, nil
 }
 
-// Copy implements index.PostgresDriver.
+// Copy implements sqlindex.PostgresDriver.
 func (Driver) Copy(ctx context.Context, conn *sql.Conn, statement string, input []byte) error {
 	return conn.Raw(func(conn any) error {
 		_, err := conn.(*stdlib.Conn).Conn().PgConn().CopyFrom(ctx, bytes.NewReader(input), statement)
