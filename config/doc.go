@@ -41,4 +41,6 @@
 // Private keys are stored in files with mode 0600, and loading fails if other users can read such a file. Each key
 // file may be encrypted with a passphrase (see [EncryptSecret]), which is read from the source in keys.passphrase (see
 // [Passphrase]). This package does not log, and its errors never contain secrets.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package config

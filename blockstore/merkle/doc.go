@@ -63,4 +63,6 @@
 //
 // Keys are 1 to [MaxKeyBytes] bytes long, and values 0 to [MaxValueBytes] bytes. Reads from a map that is older than
 // the oldest retained checkpoint may fail because its nodes have been pruned.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package merkle

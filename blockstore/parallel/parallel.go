@@ -1,5 +1,7 @@
 // Package parallel spreads independent pieces of one block's work, such as signature checks and Merkle tree updates,
 // over the machine's cores. How the work is split never affects its result, so the nodes of a cluster may differ in it.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package parallel
 
 import (

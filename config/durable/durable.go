@@ -1,5 +1,7 @@
 // Package durable flushes files that other programs have written. scp, install and Ansible do not sync the files that
 // they copy, so a power failure shortly after a deployment could otherwise leave every node with empty key files.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package durable
 
 import (

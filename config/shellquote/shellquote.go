@@ -1,5 +1,7 @@
 // Package shellquote formats values for the command lines that baton prints, so that an operator can paste them into a
 // POSIX shell.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package shellquote
 
 import "strings"

@@ -3,4 +3,6 @@
 // polls the nodes' status. A [Launcher] starts any other child process.
 //
 // On Linux, child processes never outlive the process that started them, even if that process is killed.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package localnet

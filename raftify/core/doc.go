@@ -110,4 +110,6 @@
 //
 // Mutation tests disable individual rules in a copy of this package; see node/test/mutants. [Core.Clone] lets tests
 // explore all possible orders of events.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package core

@@ -53,4 +53,6 @@
 //
 // Comments refer to the rules (R1...) and invariants (I1...) in PROTOCOL.md, and COMPARISON.md lists the papers that
 // the rules come from. Package raftifytest runs applications under simulated faults.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package driver

@@ -30,4 +30,6 @@
 // # Limits
 //
 // Turns take no simulated time, and neither does the fsync of the boot number at startup.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package raftifytest

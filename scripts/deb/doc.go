@@ -15,4 +15,6 @@
 //
 // The tests in this package check the release artifacts, and the module as a Go proxy would serve it. The tests in
 // node/test/lab install, upgrade and purge the packages.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package deb

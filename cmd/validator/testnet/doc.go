@@ -11,4 +11,6 @@
 // The tests require Linux, where each machine can have its own loopback address, but do not need root. They build
 // CometBFT in the version given by COMETBFT_VERSION. To use prebuilt binaries, set COMETBFT, GAIAD, HORCRUX or ETCD to
 // their paths.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package testnet

@@ -1,5 +1,7 @@
 // Package codec contains the encoding and validation helpers that packages chain and statemachine share with the
 // modules. Their results affect state roots and rejection messages.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package codec
 
 import (

@@ -3,6 +3,8 @@
 //
 // A module that adds a tx subcommand uses [TxFlags], so that its command signs, resends and reports a transaction in
 // the same way as the built-in commands.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package clientcmd
 
 import (

@@ -1,4 +1,6 @@
 // Package clitest runs command lines in tests.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package clitest
 
 import (

@@ -3,6 +3,8 @@
 //
 // Their procedures are in node/cli/internal/operator and node/cli/internal/doctor. Commands that change the cluster use
 // the admin socket of a local node, so they must run on one of the cluster's machines.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package clustercmd
 
 import (

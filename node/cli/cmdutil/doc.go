@@ -10,4 +10,6 @@
 //
 // A command returns its error instead of printing it. [Program.PrintError] then prints the error and chooses the exit
 // status.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package cmdutil

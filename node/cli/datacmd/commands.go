@@ -3,6 +3,8 @@
 //
 // Most of their procedures are in node/cli/internal/datadir, node/internal/backup and node/internal/recovery. This
 // package implements the steps of restore and recover that combine those procedures with a node's files.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package datacmd
 
 import (

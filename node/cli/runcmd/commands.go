@@ -4,6 +4,8 @@
 // node/cli/internal/supervise), which runs the same command again as its worker. The worker sets up logging, signal
 // handling and the garbage collector, starts the node and its modules, and reports to the supervisor until the node
 // stops.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package runcmd
 
 import (

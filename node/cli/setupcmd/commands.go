@@ -1,6 +1,8 @@
 // Package setupcmd implements the commands that create a cluster's files and credentials: init, dev, key, config and
 // token. Most of them work offline, on files alone. The exceptions are dev, which also runs the chain that it creates,
 // and `key rotate-processor`, which asks a running node to install a new processor key.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package setupcmd
 
 import (

@@ -1,5 +1,7 @@
 // Package terminal sanitizes text from clients and other machines, so that it cannot inject control sequences into an
 // operator's terminal. It also formats log output for terminals and for the systemd journal.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package terminal
 
 import (

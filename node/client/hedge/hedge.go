@@ -6,6 +6,8 @@
 // See "hedged requests" in Dean and Barroso, The Tail at Scale (2013).
 //
 // The TypeScript client implements the same rule in hedge.ts.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package hedge
 
 import (

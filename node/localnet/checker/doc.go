@@ -14,4 +14,6 @@
 // CheckOrder takes the order of operations from the chain. It is exact and runs in O(n log n) time. CheckLinearizable
 // ignores blocks and heights, so it also catches errors in the assumptions that the other checks make. Its running
 // time can grow exponentially, so it has a time limit, and reports when it hits that limit.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package checker

@@ -13,4 +13,6 @@
 //
 // Op.Call is recorded before the first byte of the request is sent, and Op.Return after the last response is read.
 // Both are measured from the start of the load, on this process's monotonic clock.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package load

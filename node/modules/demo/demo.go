@@ -4,9 +4,11 @@
 // Including the module also enables the hidden --versions flag, with which `demo --upgrade` runs the application under
 // other version names.
 //
-// To add the module to a binary, import it in the main package:
+// To add the module to a binary, import it in the main package. Releases in the 0.1.x series keep this import working:
 //
 //	import _ "github.com/baton-ha/baton/node/modules/demo"
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package demo
 
 import (

@@ -53,15 +53,21 @@ func promised(t *testing.T) map[string][]string {
 	return names
 }
 
+// stablePackages is like promised, but adds the two packages whose types are covered if a promised signature uses them.
+func stablePackages(t *testing.T) map[string][]string {
+	t.Helper()
+	names := promised(t)
+	names["node/api"], names["blockstore/block"] = nil, nil
+	return names
+}
+
 // This test checks the Go names that node/docs/COMPATIBILITY.md promises to keep. Their signatures must not refer to
 // any type in this module that is not itself covered by the promise.
 func TestGoPackagesAreKept(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	supported := promised(t)
-	// Import these two packages as well, because their types are covered if a promised signature uses them.
-	supported["node/api"], supported["blockstore/block"] = nil, nil
+	supported := stablePackages(t)
 	args := []string{"list", "-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}"}
 	for path := range supported {
 		args = append(args, module+path)

@@ -6,4 +6,6 @@
 //
 // The subpackages check the guides (doctest) and the metrics, alerts and dashboards (monitoring). The command year
 // provides the clients and checks for the lab's year of maintenance.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package e2e

@@ -84,4 +84,6 @@
 //     acknowledgements.
 //   - A frozen process only pauses when it next reads a clock or receives something.
 //   - Kernels, real disks, signals and the admin socket are not covered here, but by node/test/chaos.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package sim

@@ -1,6 +1,8 @@
 // Package boundedmsgpack decodes untrusted msgpack data from the network or from disk. Before it allocates memory, it
 // checks every declared length against a caller-supplied limit and against the remaining input. The msgpack library on
 // its own can be tricked into allocating 4 GiB by an 11-byte input.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package boundedmsgpack
 
 import (

@@ -1,5 +1,7 @@
 // Package duration parses the durations in config files, environment variables and flags. It extends the format of
 // [time.ParseDuration] with a number of days at the start: "7d", "1.5d" or "1d12h". A day is always 24 hours.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package duration
 
 import (

@@ -7,6 +7,8 @@
 //
 // In TLS 1.3, a client completes its handshake before the server has checked the client's certificate. Only a response
 // from the server shows that the client has been accepted.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package mtls
 
 import (

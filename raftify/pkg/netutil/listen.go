@@ -2,6 +2,8 @@
 // cloud-init add "127.0.1.1 NAME" to /etc/hosts, so a server that listens on the machine's own host name would be
 // unreachable from other machines. The package also provides [Dial], which connects to other machines by host name,
 // and [System], which makes outgoing connections from the address that a node listens on.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package netutil
 
 import (

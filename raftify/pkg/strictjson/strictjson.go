@@ -5,6 +5,8 @@
 // The target type may be built from structs without embedded fields, maps, slices, strings, booleans, integers, and
 // types that implement UnmarshalJSON or UnmarshalText. A returned error lists every problem, each with the full path
 // of its key.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package strictjson
 
 import (

@@ -1,4 +1,6 @@
 // Package wait provides context-aware helpers for background loops: sleeping, ticking and waking up early.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package wait
 
 import (

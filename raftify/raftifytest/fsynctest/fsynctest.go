@@ -3,6 +3,8 @@
 //
 // Use it for code that calls package os directly. Test code that accepts a file system with one that loses unsynced
 // data instead.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package fsynctest
 
 import (

@@ -2,6 +2,8 @@
 //
 // Nodes from consecutive releases must interoperate during a rolling upgrade, and every release must be able to open
 // the directories of earlier releases. The recorded bytes must therefore never change (U11 in node/chain/PROTOCOL.md).
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package golden
 
 import (

@@ -83,4 +83,6 @@
 //	member remove 2 at 1 [for TIME]   asks node 1 for a membership change, retrying each heartbeat if TIME is given
 //
 // A [Simulator] can add its own commands, facts and message types.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package schedule

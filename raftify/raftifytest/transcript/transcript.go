@@ -4,6 +4,8 @@
 //
 // To regenerate the expected output, run `go test -run TestTranscripts -update` in the calling package, and review the
 // diff as you would review code.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package transcript
 
 import (

@@ -1,5 +1,7 @@
 // Package logqueue decouples a process from whatever reads its log. If the reader is slow, hangs or exits, lines are
 // dropped and counted, and the process is never blocked.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package logqueue
 
 import (

@@ -1,5 +1,7 @@
 // Package output prints the results of commands to stdout and their remarks to stderr, escaping terminal control
 // characters.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package output
 
 import (

@@ -3,6 +3,8 @@
 //
 // The package is a separate Go module, so that baton does not depend on go-ethereum, which is LGPL-licensed and pulls
 // in 90 modules.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package evmtest
 
 import (

@@ -12,4 +12,6 @@
 // messages and the state encoding, and ../PROTOCOL.md specifies the rules.
 //
 // Applications should use only [Withdraw] and the events.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package ledger

@@ -1,5 +1,7 @@
 // Package indextest provides helpers for index tests and benchmarks: a temporary PostgreSQL server, and an audit that
 // compares an index database with the chain.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package indextest
 
 import (

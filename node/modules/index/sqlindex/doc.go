@@ -31,4 +31,6 @@
 //
 // Commits do not wait for the database to sync to disk. After a power failure, the cursor is rolled back together with
 // the rows, and the lost blocks are indexed again.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package sqlindex

@@ -3,4 +3,6 @@
 // and `baton block import` with s3:// URLs, kill exporters and the store, and damage objects.
 //
 // The package has a Go module of its own, so that baton does not depend on the server.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package s3test

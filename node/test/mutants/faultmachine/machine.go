@@ -7,6 +7,8 @@
 //	             running while the machine is suspended
 //	BATON_DISK   a disk fault: fsync-error, write-error, hang (until the file changes), or slow followed by a
 //	             duration, such as "slow 120ms"
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package faultmachine
 
 import (

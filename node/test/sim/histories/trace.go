@@ -1,6 +1,8 @@
 // Package histories contains the two checks that are kept out of package localnet/checker so that they are not linked
 // into the baton binary: the trace check, which depends on the simulator, and the linearizability check, which depends
 // on porcupine.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package histories
 
 import (

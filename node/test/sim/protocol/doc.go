@@ -60,4 +60,6 @@
 // watchdog must end the term first. While a node's chain contains a block whose state root other nodes cannot
 // reproduce, only elections without that node's vote succeed. If there is no majority without that node, progress is
 // counted but not required.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package protocol

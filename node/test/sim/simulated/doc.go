@@ -3,4 +3,6 @@
 //
 // Virtual time does not advance while a goroutine waits for a mutex, so this package never holds a mutex while it
 // waits for time to pass.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package simulated

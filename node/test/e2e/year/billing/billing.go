@@ -1,5 +1,7 @@
 // Package billing is the application of the lab's year scenario. Every payment adds an invoice to the state, and the
 // second version migrates all invoices. The directories v1 and v2 contain the two binaries.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package billing
 
 import (
