@@ -33,8 +33,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pkg/gctune"
 	"github.com/baton-ha/baton/node/internal/processor"
-	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
