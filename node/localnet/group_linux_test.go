@@ -29,7 +29,7 @@ func TestKillWaitsForOrphans(t *testing.T) {
 		t.Fatal(err)
 	}
 	for localnet.Tail(log, 1) != "ready" {
-		time.Sleep(time.Millisecond) //nolint:forbidigo // polls a condition
+		time.Sleep(time.Millisecond)
 	}
 	p.Kill()
 	if err := syscall.Kill(-p.PID(), 0); !errors.Is(err, syscall.ESRCH) {

@@ -34,7 +34,7 @@ func TestProcess(t *testing.T) {
 
 	p = start("trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done")
 	for localnet.Tail(log, 1) != "ready" {
-		time.Sleep(time.Millisecond) //nolint:forbidigo // polls a condition
+		time.Sleep(time.Millisecond)
 	}
 	if _, err := p.Terminate(t.Context(), time.Minute); err != nil || !p.ExitExpected() || p.Running() {
 		t.Errorf("terminated: %v, expected %v, running %v", err, p.ExitExpected(), p.Running())
@@ -43,7 +43,7 @@ func TestProcess(t *testing.T) {
 
 	p = start("trap '' TERM; echo deaf; while :; do sleep 0.01; done")
 	for localnet.Tail(log, 1) != "deaf" {
-		time.Sleep(time.Millisecond) //nolint:forbidigo // polls a condition
+		time.Sleep(time.Millisecond)
 	}
 	if _, err := p.Terminate(t.Context(), 10*time.Millisecond); err == nil || p.Running() {
 		t.Errorf("a process that ignores SIGTERM: %v, running %v", err, p.Running())

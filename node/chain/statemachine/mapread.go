@@ -11,12 +11,16 @@ import (
 	"github.com/baton-ha/baton/node/chain/internal/appdef"
 )
 
-// These types are used to read and compare an App's maps.
+// Packages outside node/chain cannot import appdef, so the types that they need are also available here.
 type (
+	// PageRequest selects a page of a map's entries.
 	PageRequest = appdef.PageRequest
-	MapEntry    = appdef.MapEntry
+	// MapEntry is an entry of a map, in its JSON form.
+	MapEntry = appdef.MapEntry
+	// MapKeyField describes one field of a map's key.
 	MapKeyField = appdef.MapKeyField
-	Difference  = appdef.Difference
+	// Difference describes how a stored value differs between two states.
+	Difference = appdef.Difference
 )
 
 // MapType describes a [chain.Map], a [chain.Value] or a [chain.Counter].

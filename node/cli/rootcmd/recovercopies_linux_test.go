@@ -157,7 +157,6 @@ func hangupGenesis(ctx *chain.Context, g *chain.Genesis) error {
 		return err
 	}
 	<-delivered
-	//nolint:forbidigo // an App cannot observe the command, which handles the signal in another goroutine
 	time.Sleep(time.Second)
 	return logbookGenesis(ctx, g)
 }

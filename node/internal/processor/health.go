@@ -68,7 +68,8 @@ func (n *Node) healthSnapshot() *health.Snapshot {
 	f := &health.Snapshot{
 		Cluster: &c, Tip: v.Tip.Height, LeaderHeight: v.LeaderHeight, LoopAge: n.raft.LoopAge(),
 		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.commitTimeouts.Load(),
-		BootstrapBlocker: n.bootstrapBlocker, NoCode: n.fullNode.CheckAppVersion() != nil, Links: map[string]health.Link{},
+		BootstrapBlocker: n.bootstrapBlocker, NoCode: n.fullNode.CheckAppVersion() != nil,
+		Links: map[string]health.Link{},
 	}
 	f.WriteStall = n.store.RecentStall(time.Second)
 	f.Backlog, _ = n.finals.State().Backlog() // corruption is handled by the components that need this data

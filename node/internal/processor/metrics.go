@@ -73,7 +73,8 @@ func (n *Node) collectFollowerLag(ch fullnode.Samples) {
 	if c.Leader != c.Node {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.fullNode.Context(), time.Second) // a frozen owner loop must not fail the scrape
+	// A frozen owner loop must not fail the scrape.
+	ctx, cancel := context.WithTimeout(n.fullNode.Context(), time.Second)
 	defer cancel()
 	acknowledged, ok := n.loop.AckedHeights(ctx)
 	if !ok {
@@ -183,7 +184,8 @@ func (n *Node) collectMetrics(ch fullnode.Samples) {
 	gauge("sync_remaining_seconds",
 		"Estimated time until the current snapshot transfer completes.", p.Remaining.Seconds())
 	counter("sync_received_bytes_total", "Bytes received in the current or the last snapshot transfer.", p.Bytes)
-	counter("corruptions_total", "Corrupt blocks and states detected on this node.", n.fullNode.Repairer.CorruptionCount())
+	counter("corruptions_total", "Corrupt blocks and states detected on this node.",
+		n.fullNode.Repairer.CorruptionCount())
 	counter("repaired_blocks_total", "Corrupt blocks that were repaired.", n.fullNode.Repairer.RepairCount())
 	counter("scrub_passes_total",
 		"Scrub passes, each of which checks the state and all blocks for corruption.", n.fullNode.Scrubber.Passes())

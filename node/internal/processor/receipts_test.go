@@ -120,7 +120,7 @@ func TestReceiptsSurviveNewDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, lead := running(t, 3, func(cfg *Config) { cfg.Retention = settings.UnsafeRetention(5 * time.Second) })
 		c.pay(lead, 10)
-		time.Sleep(6 * time.Second) //nolint:forbidigo // lets those blocks expire, in virtual time
+		time.Sleep(6 * time.Second) // lets those blocks expire
 		want, err := c.nodes[lead].Submit(within(t), c.transfer(3, 0, pub(c.users[1]), "1"))
 		if err != nil {
 			t.Fatal(err)

@@ -45,7 +45,8 @@ func (n *Node) repairBeforeStart(corruption *blockstore.CorruptionError) error {
 		genesis = block.Hash{} // block 0 is corrupt too; the missing block can be verified by its own hash
 	}
 	members := fastsync.NewMembers(link)
-	n.fullNode.Repairer.Connect(nil, n.fullNode.NewSyncClient(genesis, connectedPeers{link, members, n.cfg.Sync.Sources}))
+	blocks := n.fullNode.NewSyncClient(genesis, connectedPeers{link, members, n.cfg.Sync.Sources})
+	n.fullNode.Repairer.Connect(nil, blocks)
 	client := peerapi.NewClient(link, storedCluster{n.store}, n.metrics.malformed)
 	n.fullNode.Repairer.SetMembers(repairMembers{client: client})
 	if !n.fullNode.Repairer.RepairNow(n.fullNode.Context(), corruption) {

@@ -86,7 +86,7 @@ func TestNonceSearchNeedsNoSignature(t *testing.T) {
 		c.lead(0)
 		c.start(2)
 		c.pay(2, 1)
-		time.Sleep(5 * time.Second) //nolint:forbidigo // lets all nodes connect, in virtual time
+		time.Sleep(5 * time.Second) // lets all nodes connect
 		for i, n := range c.nodes {
 			if _, err := n.Submit(within(t), old); !client.IsCode(err, api.CodeReceiptGone) {
 				t.Errorf("node %d: got %v, want %s", i, err, api.CodeReceiptGone)

@@ -33,7 +33,7 @@ func TestPersistChain(t *testing.T) {
 
 		// Let the background sync finish, so that the next one is not yet due.
 		w.pay()
-		time.Sleep(2 * time.Second) //nolint:forbidigo // virtual time
+		time.Sleep(2 * time.Second)
 		paid := w.pay().Height
 		if _, err := r.WaitHeight(t.Context(), paid); err != nil {
 			t.Fatal(err)

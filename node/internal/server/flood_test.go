@@ -186,7 +186,7 @@ func TestSlowReadersUseLittleMemory(t *testing.T) {
 			held := heldBytes(t, base)
 			for deadline := time.Now().Add(20 * time.Second); held < 1<<20 &&
 				time.Now().Before(deadline); held = heldBytes(t, base) {
-				time.Sleep(time.Millisecond) //nolint:forbidigo // polls a condition
+				time.Sleep(time.Millisecond)
 			}
 			if held < 1<<20 || held > 4<<20 {
 				t.Errorf("%.0f bytes are held, want 1 to 4 MiB", held)

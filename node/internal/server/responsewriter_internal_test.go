@@ -23,10 +23,10 @@ func (w *pacedWriter) SetWriteDeadline(due time.Time) error {
 func (w *pacedWriter) Write(p []byte) (int, error) {
 	took := time.Duration(len(p)) * time.Second / time.Duration(w.perSecond)
 	if left := time.Until(w.due); took > left {
-		time.Sleep(left) //nolint:forbidigo // the clock is a fake one
+		time.Sleep(left)
 		return 0, http.ErrHandlerTimeout
 	}
-	time.Sleep(took) //nolint:forbidigo // the clock is a fake one
+	time.Sleep(took)
 	return len(p), nil
 }
 
@@ -49,7 +49,7 @@ func TestDeadlineFollowsProgress(t *testing.T) {
 				ResponseWriter: w, control: http.NewResponseController(w),
 				stallTimeout: 15 * time.Second,
 			}
-			time.Sleep(time.Hour) //nolint:forbidigo // time spent in the handler does not count
+			time.Sleep(time.Hour) // time spent in the handler does not count
 			started := time.Now()
 			n, err := response.Write(make([]byte, 32<<20))
 			if took := time.Since(started); (err == nil) != c.whole || (n == 32<<20) != c.whole || took > c.within {

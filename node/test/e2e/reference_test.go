@@ -122,7 +122,6 @@ func (c *mixedCluster) start(i int, program string) {
 
 func (c *mixedCluster) until(what string, ok func() bool) {
 	c.t.Helper()
-	//nolint:forbidigo // polls a condition
 	for deadline := time.Now().Add(patience); !ok(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			for _, conf := range c.configs {

@@ -155,7 +155,8 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 	}
 	for i, m := range c.machines {
 		cfg := processor.DefaultConfig()
-		cfg.ID, cfg.DataDir, cfg.MetaDir, cfg.Genesis, cfg.ProcessorKey = m.id, dataDir, metaDir, c.genesis, processorKey
+		cfg.ID, cfg.DataDir, cfg.MetaDir = m.id, dataDir, metaDir
+		cfg.Genesis, cfg.ProcessorKey = c.genesis, processorKey
 		cfg.NodeKey = newKey(o.Seed, 3, i)
 		cfg.Peers = peers
 		cfg.Election.MaxVoters = o.Plan.Nodes

@@ -252,7 +252,7 @@ func TestPruneLock(t *testing.T) {
 		h := &pruneLock{idle: time.Minute, max: 10 * time.Minute, chain: heldChain{held: &held}}
 		after := func(d time.Duration, want int64) {
 			t.Helper()
-			time.Sleep(d) //nolint:forbidigo // the clock is a fake one
+			time.Sleep(d)
 			synctest.Wait()
 			if held.Load() != want {
 				t.Errorf("%d holds, want %d", held.Load(), want)

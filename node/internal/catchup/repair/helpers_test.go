@@ -55,7 +55,7 @@ func until(t *testing.T, what string, ok func() bool) {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited in vain until %s", what)
 		}
-		time.Sleep(time.Millisecond) //nolint:forbidigo // polls a condition
+		time.Sleep(time.Millisecond)
 	}
 }
 
