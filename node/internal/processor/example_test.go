@@ -40,8 +40,8 @@ func total(stored []byte) uint64 {
 	return binary.BigEndian.Uint64(stored)
 }
 
-// This example runs a processor with its own application: a chain on one machine, one transaction and one read. A cluster
-// differs only in its list of peers.
+// This example runs a processor with its own application: a chain on one machine, one transaction and one read. A
+// cluster differs only in its list of peers.
 func Example() {
 	dir, err := os.MkdirTemp("", "counter")
 	if err != nil {

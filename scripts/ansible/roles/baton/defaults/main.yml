@@ -1,7 +1,7 @@
 ---
 # Required, without a default:
 #   baton_chain_id   the id of the chain, such as mychain
-#   baton_backup_to  a directory on a volume that all machines mount, or s3://BUCKET/PATH
+#   baton_backup_to  a directory on a volume that all machines mount, or s3://BUCKET/PATH (requires the s3 module)
 #   baton_tokens     the valid API tokens, as a list of the lines that `baton token issue --out FILE` prints
 
 # The default paths are hidden, because Ansible parses the other files in an inventory directory, and runs executables.
