@@ -25,9 +25,6 @@ type Batch struct {
 	Install *SnapshotInstall
 	// Synced sets the synced term, the latest term whose leader's chain this node has adopted. It must never decrease.
 	Synced *uint64
-	// Nacked records the term in which this node sent a Nack, rejecting a block whose state root it could not
-	// reproduce (R13).
-	Nacked *uint64
 	// Results stores the execution results (events and write sets) of blocks in the chain, committed or not.
 	// Truncating the chain deletes the results along with their blocks. Events are retained as long as their block. A
 	// write set is retained until there are two checkpoints at or above its height.
@@ -89,14 +86,13 @@ type Checkpoint struct {
 // NoSync batch that contains only commits, signatures and results, because nothing is waiting for it.
 func (b *Batch) canWait() bool {
 	return b.NoSync && b.Election == nil && b.Cut == nil && len(b.Append) == 0 && b.Install == nil && b.Synced == nil &&
-		b.Nacked == nil && b.Recovery == nil && b.Recertify == 0 && b.background == nil
+		b.Recovery == nil && b.Recertify == 0 && b.background == nil
 }
 
-// clone copies the values behind Cut, Synced, Nacked and Commit, so that the caller may reuse those variables.
+// clone copies the values behind Cut, Synced and Commit, so that the caller may reuse those variables.
 func (b Batch) clone() Batch {
 	b.Cut = clonePtr(b.Cut)
 	b.Synced = clonePtr(b.Synced)
-	b.Nacked = clonePtr(b.Nacked)
 	b.Commit = clonePtr(b.Commit)
 	return b
 }

@@ -107,7 +107,7 @@ func ackedHistory(blocks []*block.Block) []Batch {
 		{Append: blocks[:1]},
 		{Election: []byte("term 4, vote a"), Synced: new(uint64(4)), Append: blocks[1:4]},
 		{Append: blocks[4:5], Commit: commitTo(blocks[3], 4, 1), Signed: signed(blocks[1:4]...)},
-		{Append: blocks[5:6], Nacked: new(uint64(3)), Election: []byte("term 5, vote b")},
+		{Append: blocks[5:6], Election: []byte("term 5, vote b")},
 	}
 }
 
@@ -159,8 +159,8 @@ func openCorrupt(t *testing.T, disk *vfs.MemFS, blocks []*block.Block, what stri
 	if synced, h, tip := s.Position(); synced != 4 || h != 5 || tip != blocks[5].Hash() {
 		t.Errorf("%s: position %d %d %s", what, synced, h, tip)
 	}
-	if got := string(s.Election()); got != "term 5, vote b" || s.NackedTerm() != 3 {
-		t.Errorf("%s: election %q, nacked %d", what, got, s.NackedTerm())
+	if got := string(s.Election()); got != "term 5, vote b" {
+		t.Errorf("%s: election %q", what, got)
 	}
 	out := "whole"
 	tip, _ := s.Tip()

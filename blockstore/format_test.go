@@ -12,9 +12,9 @@ import (
 func TestUnsupportedFormatIsNotTouched(t *testing.T) {
 	fs, _ := goodDir(t)
 	for text, want := range map[string]string{
-		"8\n": "data directory has format 8, but this binary supports only format 7: use the release that wrote",
-		"6\n": "data directory has format 6, but this binary supports only format 7: use the release that wrote",
-		"x\n": `file format contains "x\n", want a number such as 7`,
+		"9\n": "data directory has format 9, but this binary supports only format 8: use the release that wrote",
+		"7\n": "data directory has format 7, but this binary supports only format 8: use the release that wrote",
+		"x\n": `file format contains "x\n", want a number such as 8`,
 		"":    `file format contains ""`,
 	} {
 		writeFile(t, fs, formatName, []byte(text))
@@ -37,7 +37,7 @@ func TestUnsupportedFormatIsNotTouched(t *testing.T) {
 			t.Errorf("%q: %d operations that change the disk", text, changes)
 		}
 	}
-	writeFile(t, fs, formatName, []byte("7\n"))
+	writeFile(t, fs, formatName, []byte("8\n"))
 	mustOpen(t, fs)
 }
 
@@ -48,7 +48,7 @@ func TestLostFormatFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustOpen(t, fs)
-	if got := string(readFile(t, fs, formatName)); got != "7\n" {
+	if got := string(readFile(t, fs, formatName)); got != "8\n" {
 		t.Errorf("format %q", got)
 	}
 }

@@ -126,8 +126,8 @@ func fingerprint(tb testing.TB, s *Store) string {
 	synced, height, tip := s.Position()
 	signHeight, signHash := s.SignerRecord()
 	cp, hasCP := s.Checkpoint()
-	fmt.Fprintf(&out, "election %q synced %d nacked %d tip %d %s commit %+v signer %d %s checkpoint %v %v\n",
-		s.Election(), synced, s.NackedTerm(), height, tip, s.Committed(), signHeight, signHash, cp, hasCP)
+	fmt.Fprintf(&out, "election %q synced %d tip %d %s commit %+v signer %d %s checkpoint %v %v\n",
+		s.Election(), synced, height, tip, s.Committed(), signHeight, signHash, cp, hasCP)
 	if tip.IsZero() {
 		return out.String()
 	}
@@ -189,7 +189,7 @@ func script() []Batch {
 		{background: &backgroundWrite{set: []keyValue{node}}, NoSync: true},
 		{background: &backgroundWrite{set: []keyValue{node}, checkpoint: checkpoint}},
 		{Append: main[8:13], NoSync: true},
-		{Nacked: new(uint64(1))},
+		{Election: []byte("term 1, vote b")},
 		{Cut: new(block.Height(6)), Append: fork[:3], Synced: new(uint64(2))},
 		{Commit: commitTo(fork[1], 2, 8), NoSync: true},
 		{Signed: signed(main[4], main[5], main[6], fork[0], fork[1])},

@@ -222,7 +222,7 @@ func TestHistorySurvivesCrashes(t *testing.T) {
 	backfill := func(s *Store) {
 		for base := int(s.Base()); base > kept+1; base = int(s.Base()) {
 			must(t, s.PrependBlocks(l.finals(max(base-4, kept+1), base-1)))
-			write(t, s, Batch{Nacked: new(uint64(1))}) // any synced write makes the backfill's progress durable
+			write(t, s, Batch{Election: []byte("term 1")}) // any synced write makes the backfill's progress durable
 		}
 	}
 	installEmpty(t, s, l.blocks[20], false)

@@ -11,11 +11,11 @@ import (
 )
 
 // A corrupt manifest can make older writes disappear even though the end of the log is intact. Open must detect a vote
-// or Nack that was lost in this way.
+// that was lost in this way.
 func TestLostWritesBeforeTheEndOfLog(t *testing.T) {
 	for key, old := range map[string][]byte{
-		metaElection: []byte("term 4, vote a"), metaNacked: encodeUint64(2),
-		"": nil,
+		metaElection: []byte("term 4, vote a"),
+		"":           nil,
 	} {
 		disk := dirAfterKill(t, ackedHistory(chain(5))...)
 		cache := pebble.NewCache(1 << 20)

@@ -64,7 +64,6 @@ type journalRecord struct {
 	// when the record was written.
 	seq, firstUnsynced uint64
 	position           chainPosition
-	nacked             uint64
 	election           []byte
 	// groups is the number of write groups copied into the record, ending with group seq. It is 0 if Pebble's WAL had
 	// already synced them all.
@@ -75,11 +74,10 @@ type journalRecord struct {
 
 const (
 	recordMagic   = "batonmrk"
-	recordVersion = 2
+	recordVersion = 3
 	checksumBytes = 8
 	// recordHeaderBytes is the size of a record's fixed-length header, which precedes the election hard state.
-	recordHeaderBytes = len(recordMagic) + 4 + len(dirID{}) + 4 + 4 + 8 + 8 + 8 + 8 + chainPositionBytes + 8 + 4 +
-		4 + 4
+	recordHeaderBytes = len(recordMagic) + 4 + len(dirID{}) + 4 + 4 + 8 + 8 + 8 + 8 + chainPositionBytes + 4 + 4 + 4
 	// copyHeaderBytes is the size of the header of each copied group: sequence number, length and checksum.
 	copyHeaderBytes = 8 + 4 + 4
 	// pageBytes is the alignment of record offsets and sizes. It is a multiple of every disk's sector size, so writing
@@ -96,7 +94,7 @@ var (
 // encode appends the record to b, padded with zeros to a whole number of pages:
 //
 //	magic || u32 version || dir || u32 mirror size || u32 offset || u64 number || u64 session start || u64 seq ||
-//	u64 first unsynced || u64 synced term || u64 height || tip || u64 nacked || u32 groups || u32 bytes of groups ||
+//	u64 first unsynced || u64 synced term || u64 height || tip || u32 groups || u32 bytes of groups ||
 //	u32 bytes of election || election || first 8 bytes of the SHA-256 of everything before ||
 //	groups, each u64 seq || u32 bytes || u32 CRC-32C || batch
 //
@@ -116,7 +114,6 @@ func (r *journalRecord) encode(b []byte) []byte {
 		b = binary.BigEndian.AppendUint64(b, v)
 	}
 	b = r.position.append(b)
-	b = binary.BigEndian.AppendUint64(b, r.nacked)
 	for _, v := range []int{len(r.copies), size, len(r.election)} {
 		b = binary.BigEndian.AppendUint32(b, uint32(v))
 	}
@@ -187,7 +184,6 @@ func decodeJournalRecord(b []byte) (*journalRecord, error) {
 	r.firstUnsynced = u64()
 	r.position = decodeChainPosition(b[at:])
 	at += chainPositionBytes
-	r.nacked = u64()
 	r.groups = u32()
 	groups, election := uint64(u32()), uint64(u32())
 	if uint64(recordHeaderBytes)+election+checksumBytes > uint64(len(b)) {

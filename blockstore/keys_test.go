@@ -17,7 +17,7 @@ func FuzzRecords(f *testing.F) {
 	f.Add(groupRecord{seq: 3, from: 2, promised: &at}.encode())
 	full := journalRecord{
 		mirrorBytes: 1 << 16, at: 4096, number: 6, sessionStart: 2, seq: 4, firstUnsynced: 3,
-		position: at, nacked: 9, election: []byte("hard"),
+		position: at, election: []byte("hard"),
 	}
 	full.copies = []groupCopy{{3, []byte("one")}, {4, nil}}
 	f.Add(full.encode(nil))
@@ -93,7 +93,7 @@ func TestJournalChecksums(t *testing.T) {
 	})
 	r := journalRecord{
 		directory: dirID{1, 2}, mirrorBytes: 1 << 20, at: 8192, number: 8, sessionStart: 3, seq: 7, firstUnsynced: 6,
-		position: at, nacked: 2,
+		position: at,
 		election: []byte("term and vote"), groups: 2,
 		copies: []groupCopy{{6, []byte("group six")}, {7, []byte("group seven")}},
 	}

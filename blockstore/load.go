@@ -80,9 +80,6 @@ func loadSummary(db pebble.Reader) (*summary, error) {
 	if st.recertified, _, err = readOptional(db, "load certificate", metaRecertified, decodeCommit); err != nil {
 		return nil, err
 	}
-	if st.nacked, _, err = readOptional(db, "load nacked", metaNacked, decodeUint64); err != nil {
-		return nil, err
-	}
 	if st.signer, _, err = readOptional(db, "load signer record", metaSigner, decodeRef); err != nil {
 		return nil, err
 	}

@@ -235,11 +235,7 @@ func (f *recoveryPlan) checkHardState(db pebble.Reader) error {
 	if err != nil {
 		return err
 	}
-	nacked, _, err := readOptional(db, "load nacked", metaNacked, decodeUint64)
-	if err != nil {
-		return err
-	}
-	if !bytes.Equal(election, f.latest.election) || nacked != f.latest.nacked {
+	if !bytes.Equal(election, f.latest.election) {
 		return corrupt("check journal", f.latest.position.height,
 			"after write group %d, the database's hard state differs from the journal's: older writes are missing",
 			pos.seq)
@@ -258,9 +254,7 @@ func (f *recoveryPlan) restoreHardState(b *pebble.Batch) error {
 	if pos.position.less(f.latest.position) {
 		p.promised = &f.latest.position
 	}
-	err = errors.Join(
-		b.Set([]byte(metaPosition), p.encode(), nil), b.Set([]byte(metaNacked), encodeUint64(f.latest.nacked), nil),
-	)
+	err = b.Set([]byte(metaPosition), p.encode(), nil)
 	if err == nil && f.latest.election != nil {
 		err = b.Set([]byte(metaElection), f.latest.election, nil)
 	}

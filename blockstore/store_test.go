@@ -30,8 +30,8 @@ func TestEmpty(t *testing.T) {
 	if _, err := s.Node(1); !errors.Is(err, ErrNotFound) {
 		t.Errorf("Node: %v", err)
 	}
-	if e, n := s.Election(), s.NackedTerm(); e != nil || n != 0 {
-		t.Errorf("election %q, nacked %d", e, n)
+	if e := s.Election(); e != nil {
+		t.Errorf("election %q", e)
 	}
 	if _, ok := s.Checkpoint(); ok {
 		t.Error("there is a checkpoint")

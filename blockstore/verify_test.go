@@ -256,7 +256,7 @@ func TestCorruption(t *testing.T) {
 func TestCorruptMeta(t *testing.T) {
 	for _, key := range []string{
 		metaFormat, metaDir, metaPosition, metaCommit, metaSigner, metaCheckpoint,
-		metaNacked, metaBase,
+		metaBase,
 	} {
 		fs, _ := goodDir(t)
 		corruptStore(t, fs, func(db *pebble.DB) error { return db.Set([]byte(key), []byte("short"), pebble.Sync) })

@@ -28,7 +28,6 @@ func TestCanWait(t *testing.T) {
 		{"append", Batch{Append: blocks[1:], NoSync: true}, false},
 		{"cut", Batch{Cut: &height, NoSync: true}, false},
 		{"synced", Batch{Synced: &term, NoSync: true}, false},
-		{"nacked", Batch{Nacked: &term, NoSync: true}, false},
 		{"election", Batch{Election: []byte("x"), NoSync: true}, false},
 		{"nodes", Batch{background: &backgroundWrite{set: []keyValue{{}}}, NoSync: true}, false},
 		{"checkpoint", Batch{background: &backgroundWrite{checkpoint: &Checkpoint{}}, NoSync: true}, false},

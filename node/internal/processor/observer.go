@@ -100,7 +100,7 @@ func (o loopObserver) Event(e replication.Event) {
 			"could not fetch a voter's blocks; taking over without them, since the other voters form a majority")
 	case replication.EventNacked:
 		withEvent(o.node.log.Error()).Str("leader", string(e.Peer)).
-			Msg("failed to reproduce the leader's block; not acknowledging any more blocks in this term")
+			Msg("failed to reproduce the leader's block; refusing the block")
 		o.node.fullNode.Monitor.Note("refused", health.NewProblem(api.ReasonNondeterminism,
 			"this node computed a different result from the leader %s for block %d",
 			e.Peer, e.Ref.Height), execution.ProblemTTL)

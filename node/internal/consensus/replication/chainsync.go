@@ -116,8 +116,8 @@ func (c *Chain) mustAdoptLeader() bool {
 	if c.status.Role == core.RoleLeader || c.takeoverBlock == nil {
 		return false // this node leads, or no leader has announced yet which chain its followers must copy
 	}
-	// A node that has refused one of the leader's blocks does not try again, because it would fail on the same block.
-	return c.synced < c.status.Term && !c.hasRejectedBlock()
+	// A node that refuses one of the leader's blocks does not try again, because it would fail on the same block.
+	return c.synced < c.status.Term && !c.isRefusing()
 }
 
 // followerSyncJob returns the job in which a follower adopts the leader's chain up to [Chain.takeoverBlock], the last
@@ -181,10 +181,10 @@ func (c *Chain) commitSyncJob(own Position) *syncJob {
 	}
 }
 
-// receivesProposals reports whether this node has adopted the current leader's chain, and has recently received or
-// requested proposals from that leader.
+// receivesProposals reports whether this node accepts the current leader's proposals, and has recently received or
+// requested some.
 func (c *Chain) receivesProposals() bool {
-	return c.synced == c.status.Term && c.now.SinceMin(c.lastProposalAt) < c.opt.MinElection/2
+	return c.synced == c.status.Term && !c.isRefusing() && c.now.SinceMin(c.lastProposalAt) < c.opt.MinElection/2
 }
 
 // appliesBefore reports whether the announced commit a should be applied before b. Any order is safe, but this order
@@ -343,8 +343,7 @@ func (c *Chain) onNotReproducible(j *syncJob, b *block.Block) bool {
 		return true
 	case jobSync:
 		// Tell the leader that this node refuses the block, unless the block is known to be committed. No leader may
-		// drop a committed block, so refusing it would achieve nothing. It would only stop this node's acknowledgements
-		// for the rest of the term, even if a snapshot later gets it past the block (A2).
+		// drop a committed block, so refusing it would achieve nothing (A2).
 		certified := slices.ContainsFunc(c.certs, func(k certificate) bool { return k.Ref.Height >= ref.Height })
 		if !c.lacksVersionFor(b) && !certified {
 			c.nack(ref)

@@ -506,12 +506,12 @@ func TestFailureFromBeforeTheLeaderIsKnown(t *testing.T) {
 		t.Fatal("the block is executed twice at the same time")
 	}
 	c.Executed(at(0), b.Hash(), false)
-	if r := c.Ready(); len(r.Execs) != 1 || c.nacked != 0 {
-		t.Fatalf("%d blocks are executed again, Nack in term %d", len(r.Execs), c.nacked)
+	if r := c.Ready(); len(r.Execs) != 1 || c.isRefusing() {
+		t.Fatalf("%d blocks are executed again, refused block %v", len(r.Execs), c.refused)
 	}
 	c.Executed(at(0), b.Hash(), true)
-	if c.tip != refOf(b) || c.nacked != 0 {
-		t.Errorf("tip %v, Nack in term %d", c.tip, c.nacked)
+	if c.tip != refOf(b) || c.isRefusing() {
+		t.Errorf("tip %v, refused block %v", c.tip, c.refused)
 	}
 }
 
@@ -531,12 +531,12 @@ func TestFailedProposalAfterTheLeaderIsBack(t *testing.T) {
 	c.Observe(at(0), status)
 	c.Ready()
 	c.Executed(at(0), b.Hash(), false)
-	if r := c.Ready(); len(r.Execs) != 1 || c.nacked != 0 {
-		t.Fatalf("%d blocks are executed again, Nack in term %d", len(r.Execs), c.nacked)
+	if r := c.Ready(); len(r.Execs) != 1 || c.isRefusing() {
+		t.Fatalf("%d blocks are executed again, refused block %v", len(r.Execs), c.refused)
 	}
 	c.Executed(at(0), b.Hash(), false)
-	if c.nacked != 2 {
-		t.Errorf("the last Nack is of term %d, want 2", c.nacked)
+	if c.refused != refOf(b) {
+		t.Errorf("refused block %v, want %v", c.refused, refOf(b))
 	}
 }
 

@@ -48,7 +48,6 @@ type testNode struct {
 	hs             core.HardState
 	chain          []stored // by height; pruned heights have no block
 	synced         core.Term
-	nacked         core.Term
 	commit         replication.CommitRecord
 	boots          uint64
 	promised       *replication.Position // promised position after disk corruption
@@ -160,7 +159,7 @@ func (n *testNode) start() {
 	n.hs.Boot = n.boots
 	var err error
 	n.ch, err = replication.New(replication.Options{
-		ID: n.id, Inc: n.hs.Inc, Reader: n, Synced: n.synced, Tip: n.tip(), Commit: n.commit, Nacked: n.nacked,
+		ID: n.id, Inc: n.hs.Inc, Reader: n, Synced: n.synced, Tip: n.tip(), Commit: n.commit,
 		PromisedPosition: n.promised, BlocksAboveTip: n.blocksAboveTip,
 		MinElection: core.DefaultTiming(1).MinElection, MaxInflight: n.window, KeepEntries: n.keep,
 		CodeAfter: n.codeAfter, Now: w.instant(),
@@ -332,9 +331,6 @@ func (w *testCluster) describe(r *replication.Write) string {
 	if r.Synced != nil {
 		s = append(s, fmt.Sprintf("synced %d", *r.Synced))
 	}
-	if r.Nacked != nil {
-		s = append(s, fmt.Sprintf("nacked %d", *r.Nacked))
-	}
 	if c := r.Commit; c != nil {
 		s = append(s, fmt.Sprintf("commit %s, certificates of term %d from %d", w.name(c.Ref.Hash), c.CTerm, c.From))
 	}
@@ -365,9 +361,6 @@ func (n *testNode) apply(r record) {
 	}
 	if r.w.Synced != nil {
 		n.synced = *r.w.Synced
-	}
-	if r.w.Nacked != nil {
-		n.nacked = *r.w.Nacked
 	}
 	if n.promised != nil && !(replication.Position{SyncedTerm: n.synced, Tip: n.tip()}).Less(*n.promised) {
 		n.promised, n.blocksAboveTip = nil, nil

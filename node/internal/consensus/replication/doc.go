@@ -67,10 +67,9 @@
 //
 // # Durable data
 //
-// The package persists the chain, the synced term, the latest commit, and the last term in which this node sent a Nack.
-// [Chain.Ready] returns the writes in order. The store applies each write atomically, and the driver reports it through
-// [Chain.Durable] in the same order. The chain in memory includes writes that are not durable yet, but votes and
-// acknowledgements never do.
+// The package persists the chain, the synced term and the latest commit. [Chain.Ready] returns the writes in order. The
+// store applies each write atomically, and the driver reports it through [Chain.Durable] in the same order. The chain
+// in memory includes writes that are not durable yet, but votes and acknowledgements never do.
 //
 // A node appends a block only after reproducing it. [Chain.Ready] requests the execution, and [Chain.Executed] receives
 // the result. The term or the tip may change in between, so both are checked again in the step that appends the block

@@ -81,8 +81,8 @@ func (c *Chain) stepProposal(m Message) {
 		return
 	}
 	c.cacheBody(b)
-	if c.synced != c.status.Term || c.hasRejectedBlock() {
-		// The block cannot be appended, because this node has not adopted the leader's chain yet or has refused an
+	if c.synced != c.status.Term || c.isRefusing() {
+		// The block cannot be appended, because this node has not adopted the leader's chain yet or refuses an
 		// earlier block. It stays in the cache, so that it does not have to be fetched when the node catches up.
 		c.scheduleSync()
 		return
@@ -106,13 +106,6 @@ func (c *Chain) stepProbe(m Message) {
 		// All blocks have arrived, although they may still be executing or waiting for their fsync.
 	case c.needsNewerBinary():
 		// Requesting the missing blocks is pointless, because this binary could not execute them.
-	case c.nacked == c.status.Term && !c.hasRejectedBlock():
-		// This node refused a block in this term, and then restarted and forgot which block it was. Ask the leader to
-		// resend its blocks, so that executing them reveals the bad block again.
-		//
-		// A resend request is normally a [MsgAck], but a node that has refused a block must acknowledge nothing more in
-		// that term, so use a [MsgNack].
-		c.send(m.From, Message{Type: MsgNack, Resend: true})
 	default:
 		c.requestResend(m.From)
 	}
@@ -124,11 +117,14 @@ func (c *Chain) stepProbe(m Message) {
 func (c *Chain) requestResend(leader core.NodeID) {
 	// The request is an Ack with [Message.Resend] set, and the leader counts it like any other Ack. It must therefore
 	// pass the same safety checks, which [Chain.maybeSendAck] explains.
-	if c.durable.SyncedTerm != c.status.Term || c.nacked == c.status.Term {
+	if c.durable.SyncedTerm != c.status.Term {
 		return
 	}
 	if c.status.CheckingDir || c.promised != nil || c.isInstalling() {
 		return
+	}
+	if c.isRefusing() {
+		return // the next block was not lost
 	}
 	if c.fetching != 0 {
 		return // the fetch in progress may deliver the missing blocks
@@ -154,8 +150,8 @@ func (c *Chain) ProposalArriving(now core.Instant) { c.lastProposalAt = now }
 // header. It is also false for an invalid block.
 //
 // If the term or the leader has changed since the execution was requested, a failure is ignored, and the block is
-// executed again when it is needed. The failure may have been temporary, and a node that refuses a block acknowledges
-// nothing more for the rest of the term (R13).
+// executed again when it is needed. The failure may have been temporary, and refusing a block can make the leader step
+// down (R13).
 func (c *Chain) Executed(now core.Instant, hash block.Hash, ok bool) {
 	c.now = now
 	sameLeader := c.executionRequested[hash]
@@ -222,10 +218,6 @@ func (c *Chain) appendExecuted() {
 			c.alarm("state root of proposed block %v cannot be reproduced on this node", ref)
 			c.nack(ref)
 			return
-		case c.nacked == c.status.Term:
-			// The node has already refused a block in this term, so it accepts no more proposals from this leader.
-			c.executing = nil
-			return
 		}
 		c.executing = c.executing[1:]
 		c.write(Write{Append: []*block.Block{b}})
@@ -233,63 +225,31 @@ func (c *Chain) appendExecuted() {
 	}
 }
 
-// nack refuses one of the leader's blocks because this node computed a different state root for it. The node then
-// acknowledges nothing more in this term (R13).
+// nack refuses one of the leader's blocks because this node computed a different state root for it (R13).
 //
-// The node informs the leader with a [MsgNack]. The leader then assumes that this node will not acknowledge the block
-// in this term, even after a restart. The message is therefore sent only once the current term has been durably stored
-// as [Chain.nacked].
+// The refusal is not stored. It is not a promise, because the leader's response to it is safe whatever this node does
+// next (see [Chain.truncateAndStepDown]). A node that restarts, perhaps with a corrected binary, executes the block
+// again, and then either acknowledges it or refuses it again.
 func (c *Chain) nack(ref Ref) {
-	if c.nacked == c.status.Term {
-		if !c.hasRejectedBlock() {
-			// Before it restarted, this node had already recorded on disk that it refused a block in this term. It can
-			// therefore tell the leader immediately.
-			c.nackRef = ref
-			c.sendNack()
-		}
-		return
-	}
-	t := c.status.Term
-	c.write(Write{Nacked: &t})
-	c.writes[len(c.writes)-1].nack = &ref
+	c.refused = ref
 	c.emitEvent(Event{Kind: EventNacked, Ref: ref, Peer: c.status.Leader})
+	c.sendNack()
 }
 
-// hasRejectedBlock reports whether this node has refused a block in the current term and still knows which block it
-// was. After a restart it returns false until executing the block fails again, because the disk records only the term
-// and not the block.
-func (c *Chain) hasRejectedBlock() bool {
-	return c.nacked == c.status.Term && (c.nackRef != (Ref{}) || c.nackPending())
-}
+// isRefusing reports whether this node refuses a block of the current leader, and therefore accepts no proposals. The
+// refusal ends once the node has committed that height, by reproducing the block after all or by installing a snapshot.
+func (c *Chain) isRefusing() bool { return c.refused.Height > c.commit.Height }
 
-// sendNack tells the leader which block this node has refused because it computed a different state root. It sends
-// nothing until the write that [Chain.nack] queued is durable.
+// sendNack tells the leader which block this node refuses, if any.
 //
 // [Chain.LeaderHeartbeat] keeps repeating the message, in case it is lost. A leader that never received it would step
 // down with the block still in its chain, and later leaders are not allowed to drop a block that they inherit.
 func (c *Chain) sendNack() {
-	c.nackDue = false
-	if c.status.Leader == "" || c.status.Leader == c.opt.ID {
+	if !c.isRefusing() || c.status.Leader == "" || c.status.Leader == c.opt.ID {
 		return
 	}
-	if c.nacked != c.status.Term || c.nackRef == (Ref{}) {
-		return // this node has refused no block in this term, or has forgotten the block in a restart
-	}
-	if c.nackPending() {
-		return // [Chain.Durable] sends the Nack after the fsync
-	}
 	c.nackAt = c.now
-	c.send(c.status.Leader, Message{Type: MsgNack, Ref: c.nackRef})
-}
-
-// nackPending reports whether the write that records a refused block is still waiting for its fsync.
-func (c *Chain) nackPending() bool {
-	for _, w := range c.writes {
-		if w.nack != nil {
-			return true
-		}
-	}
-	return false
+	c.send(c.status.Leader, Message{Type: MsgNack, Ref: c.refused})
 }
 
 // maybeSendAck acknowledges the durable tip to the leader, if that is allowed and the tip has changed or a repeat is
@@ -314,9 +274,6 @@ func (c *Chain) maybeSendAck() {
 	}
 	if to == "" || to == c.opt.ID {
 		return
-	}
-	if c.nacked == c.status.Term {
-		return // this node has refused a block, and the leader assumes that no Acks follow in this term (R13)
 	}
 	if c.status.CheckingDir {
 		// The node has just started, and is still asking the other members whether its data directory is a stale copy,

@@ -169,6 +169,9 @@ func (c *Chain) stepAck(m Message) {
 		p.at = c.now
 		p.resentFor = 0
 	}
+	if p.match.Height >= c.nacks[m.From].Height {
+		delete(c.nacks, m.From) // the follower is past the block that it refused
+	}
 	p.next = max(p.next, p.match.Height+1)
 	c.lastAcker = m.From
 	c.maybeCommit()
@@ -181,7 +184,7 @@ func (c *Chain) stepAck(m Message) {
 // resend sends a follower its unacknowledged blocks again, at the follower's request. It ignores the request while the
 // previously resent blocks may still be in transit, because more copies would congest a slow link.
 func (c *Chain) resend(id core.NodeID, p *followerProgress) {
-	if p == nil || c.now.SinceMin(p.resentAt) < p.resentFor {
+	if c.now.SinceMin(p.resentAt) < p.resentFor {
 		return
 	}
 	p.next = p.match.Height + 1
@@ -329,20 +332,18 @@ func (c *Chain) MaySign(r Ref) bool {
 	return c.status.Role == core.RoleLeader && r.Height <= c.commit.Height && !c.LacksBlock(r)
 }
 
-// stepNack handles a follower's report that it computed a different state root for one of this leader's blocks. That
-// follower will acknowledge nothing more in this term (R13).
+// stepNack handles a follower's report that it computed a different state root for one of this leader's blocks
+// (R13).
 //
-// Once so many voters have refused a block that the others are not a majority, the block cannot be committed in this
-// term. The leader is then probably the faulty node, and steps down. If it is safe to do so, it first truncates the
-// block from its chain, so that a later leader does not inherit the block and fail on it again.
+// Once so many voters refuse a block that the others are not a majority, the block cannot be committed. The leader is
+// then probably the faulty node, and steps down. If it is safe to do so, it first truncates the block from its chain,
+// so that a later leader does not inherit the block and fail on it again.
 func (c *Chain) stepNack(m Message) {
-	if m.Resend {
-		// The follower refused a block, and then restarted and forgot which block it was. Resend the unacknowledged
-		// blocks, so that it can execute them again and report the block that fails (see [Chain.stepProbe]).
-		c.resend(m.From, c.peers[m.From])
-	}
 	if !c.leading || !c.has(m.Ref) {
 		return
+	}
+	if acked, _ := c.ackedHeight(m.From); acked >= m.Ref.Height {
+		return // a delayed Nack: the follower has acknowledged the block since
 	}
 	if c.nacks[m.From] != m.Ref {
 		c.nacks[m.From] = m.Ref

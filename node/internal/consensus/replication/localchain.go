@@ -28,7 +28,6 @@ type pendingWrite struct {
 	seq      uint64
 	position Position     // the node's durable position once this write completes
 	fork     block.Height // until this write completes, disk and memory may differ above this height
-	nack     *Ref         // set by [Chain.nack]: the block to report as refused once this write is durable
 	at       core.Instant // when the write was queued
 }
 
@@ -96,9 +95,6 @@ func (c *Chain) write(w Write) uint64 {
 		invariant(*w.Synced >= c.synced, "I4: synced would fall from %d to %d", c.synced, *w.Synced)
 		c.synced = *w.Synced
 	}
-	if w.Nacked != nil {
-		c.nacked = *w.Nacked
-	}
 	f := pendingWrite{seq: c.seq, position: Position{c.synced, c.tip}, fork: fork, at: c.now}
 	c.writes = append(c.writes, f)
 	c.out.Writes = append(c.out.Writes, w)
@@ -131,8 +127,8 @@ func (c *Chain) truncateTo(h block.Height) {
 // Durable tells the chain that the write with sequence number seq, and all earlier writes, are durable. The driver
 // reports a [Write.NoSync] write as soon as the store has applied it.
 //
-// Durable then performs the actions that were waiting for the fsync: it acknowledges or refuses the leader's blocks,
-// lets an election winner start leading, and counts the leader's own copy of a block towards a commit.
+// Durable then performs the actions that were waiting for the fsync: it acknowledges the leader's blocks, lets an
+// election winner start leading, and counts the leader's own copy of a block towards a commit.
 func (c *Chain) Durable(now core.Instant, seq uint64) {
 	c.now = now
 	for len(c.writes) > 0 && c.writes[0].seq <= seq {
@@ -140,17 +136,10 @@ func (c *Chain) Durable(now core.Instant, seq uint64) {
 		c.writes = c.writes[1:]
 		c.durable = w.position
 		c.maybeClearPromise()
-		if w.nack != nil {
-			c.nackRef = *w.nack
-			c.nackDue = true
-		}
 		if t := c.takeover; t != nil && w.seq == t.writeSeq {
 			t.chainDurable = true
 			c.queueCommand(core.CmdProgress, t.term)
 		}
-	}
-	if c.nackDue {
-		c.sendNack()
 	}
 	c.maybeFinishTakeover()
 	if c.leading {

@@ -88,9 +88,8 @@ type Message struct {
 	Ref Ref
 	// CTerm, in a [MsgCommitted], is the term of the leader that committed the block.
 	CTerm core.Term
-	// Resend turns the message into a request. In a [MsgAck] or [MsgNack], it asks the leader to send the
-	// unacknowledged blocks again. In a [MsgCommitted], it asks the receiver to forward any commits above
-	// [Message.Ref].
+	// Resend turns the message into a request. In a [MsgAck], it asks the leader to send the unacknowledged blocks
+	// again. In a [MsgCommitted], it asks the receiver to forward any commits above [Message.Ref].
 	Resend bool
 	// NoCode, in a [MsgAck], means that the sender's binary lacks the application version that is needed to execute the
 	// next block.
@@ -150,7 +149,6 @@ type Write struct {
 	// [Write.Install].
 	Snapshot any
 	Synced   *core.Term // the new [Position.SyncedTerm]
-	Nacked   *core.Term // the term in which this node has refused one of the leader's blocks
 	Commit   *CommitRecord
 	// NoSync lets the store skip the fsync. The write then becomes durable together with the next fsynced write.
 	NoSync bool

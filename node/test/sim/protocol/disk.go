@@ -20,7 +20,6 @@ type storedBlock struct {
 type diskImage struct {
 	blocks []storedBlock // by height, genesis at 0; pruned entries have no block
 	synced core.Term
-	nacked core.Term
 	commit replication.CommitRecord
 	signer replication.Ref
 	// promised is the chain position before a block became corrupt, or nil if none is corrupt. aboveGap holds the
@@ -165,9 +164,6 @@ func (i *diskImage) apply(r *record) error {
 	}
 	if w.Synced != nil {
 		i.synced = *w.Synced
-	}
-	if w.Nacked != nil {
-		i.nacked = *w.Nacked
 	}
 	i.clearPromised()
 	if w.Commit == nil {

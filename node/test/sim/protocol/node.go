@@ -31,6 +31,9 @@ type node struct {
 	program program
 	// backup is a stale copy of the disk, or nil.
 	backup *diskImage
+	// refused is the height of the last block that this process has refused, and refusedIn is the term in which it did.
+	refused   block.Height
+	refusedIn core.Term
 	// recorder is nil unless Options.Recording is set.
 	recorder *recorder
 
@@ -74,9 +77,10 @@ func (r recordingHook) Elected(now core.Instant, term core.Term, reports []core.
 func (n *node) Open(now core.Instant) core.Hook {
 	s := n.s
 	im := &n.disk
+	n.refused = 0
 	s.chk.Started(n.ID, n.Inc(), im.promisedPosition(), im.commit.Ref)
 	ch, err := replication.New(replication.Options{
-		ID: n.ID, Inc: n.Inc(), Reader: im, Synced: im.synced, Tip: im.tip(), Commit: im.commit, Nacked: im.nacked,
+		ID: n.ID, Inc: n.Inc(), Reader: im, Synced: im.synced, Tip: im.tip(), Commit: im.commit,
 		PromisedPosition: im.promised, BlocksAboveTip: im.aboveGap,
 		MinElection: s.tm.MinElection, MaxInflight: s.set.inflight, KeepEntries: s.set.keep, CodeAfter: n.codeAfter,
 		Now: now,
@@ -256,9 +260,6 @@ func (n *node) countWrite(w *replication.Write) {
 	if w.Cut != nil && w.Synced == nil {
 		s.reached("nack cut")
 	}
-	if w.Nacked != nil {
-		s.reached("nack")
-	}
 }
 
 func (n *node) sendChain(ms []replication.Message) {
@@ -335,8 +336,10 @@ func (n *node) chainEvent(now core.Instant, e replication.Event) {
 	case replication.EventAlarm:
 		s.reached("alarm")
 		s.chk.alarm(n.ID, e.Detail)
-	case replication.EventAppended, replication.EventCut, replication.EventSynced, replication.EventNacked,
-		replication.EventNotReproduced:
+	case replication.EventNacked:
+		s.reached("nack")
+		n.refusedIn, n.refused = n.Durable().Term, e.Ref.Height
+	case replication.EventAppended, replication.EventCut, replication.EventSynced, replication.EventNotReproduced:
 	}
 }
 

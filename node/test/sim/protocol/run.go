@@ -199,9 +199,9 @@ func (s *sim) resumeLimit(q []*node) time.Duration {
 		return 3 * limit
 	}
 	for _, n := range q {
-		if n.disk.nacked == n.Durable().Term && n.disk.nacked > 0 {
-			// The node sends no acknowledgement in this term. The leader's watchdog must end the term, possibly after a
-			// back-off.
+		if n.refusedIn == n.Durable().Term && n.refused > n.disk.commit.Ref.Height {
+			// The node still refuses a block, which the others may be unable to commit without it. The leader's watchdog
+			// must then end the term, possibly after a back-off.
 			s.reached("refused before the heal")
 			return 4 * limit
 		}

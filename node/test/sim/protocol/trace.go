@@ -40,9 +40,6 @@ func describeWrite(w *replication.Write) string {
 	if w.Synced != nil {
 		fmt.Fprintf(&b, " synced %d", *w.Synced)
 	}
-	if w.Nacked != nil {
-		fmt.Fprintf(&b, " nacked %d", *w.Nacked)
-	}
 	if w.Commit != nil {
 		fmt.Fprintf(&b, " commit %v of T%d from %d", w.Commit.Ref, w.Commit.CTerm, w.Commit.From)
 	}
