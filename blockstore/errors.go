@@ -27,6 +27,8 @@ var (
 	ErrFailed = errors.New("store has failed")
 	// ErrNoRoom is returned for a write that can wait and may not fit on the disk; see [Store.CheckRoom].
 	ErrNoRoom = errors.New("not enough disk space")
+	// ErrFormat means that the data directory has a format that this binary does not support.
+	ErrFormat = errors.New("unsupported data directory format")
 	// ErrClosed is returned for batches that are enqueued after Close.
 	ErrClosed = errors.New("store is closed")
 )

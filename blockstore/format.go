@@ -49,8 +49,8 @@ func prepareFormat(fs vfs.FS, dir string) error {
 
 func checkFormatVersion(format uint64) error {
 	if format != formatVersion {
-		return fmt.Errorf("data directory has format %d, but this binary supports only format %d: "+
-			"use the release that wrote the directory", format, formatVersion)
+		return fmt.Errorf("%w: it has format %d, but this binary supports only format %d: use the release that wrote "+
+			"the directory", ErrFormat, format, formatVersion)
 	}
 	return nil
 }

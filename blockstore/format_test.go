@@ -12,8 +12,8 @@ import (
 func TestUnsupportedFormatIsNotTouched(t *testing.T) {
 	fs, _ := goodDir(t)
 	for text, want := range map[string]string{
-		"9\n": "data directory has format 9, but this binary supports only format 8: use the release that wrote",
-		"7\n": "data directory has format 7, but this binary supports only format 8: use the release that wrote",
+		"9\n": "it has format 9, but this binary supports only format 8: use the release that wrote",
+		"7\n": "it has format 7, but this binary supports only format 8: use the release that wrote",
 		"x\n": `file format contains "x\n", want a number such as 8`,
 		"":    `file format contains ""`,
 	} {

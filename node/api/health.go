@@ -46,6 +46,7 @@ const (
 	ReasonIndexBehind     Reason = "index_behind"
 	ReasonWebhook         Reason = "webhook"
 	ReasonBridge          Reason = "bridge"
+	ReasonCannotRestart   Reason = "cannot_restart"
 	ReasonBackup          Reason = "backup"
 	ReasonCertificate     Reason = "certificate"
 	ReasonHistoryMissing  Reason = "history_missing"

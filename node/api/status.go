@@ -35,6 +35,8 @@ type Status struct {
 	Genesis      block.Hash   `json:"genesis"` // hash of block 0
 	ChainVersion string       `json:"chain_version"`
 	CodeVersion  string       `json:"code_version"`
+	// PastVersions lists the application versions that the chain ran before ChainVersion, oldest first.
+	PastVersions []string `json:"past_versions,omitempty"`
 	// CodeVersions lists the application versions that the node's binary can execute, latest first.
 	CodeVersions []string `json:"code_versions,omitempty"`
 	// Observing is true while the node's binary contains only application versions newer than the version that the

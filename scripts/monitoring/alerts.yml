@@ -72,7 +72,7 @@ groups:
           description: "Run `baton status` on that machine for details and the next step."
           runbook_url: "https://github.com/baton-ha/baton/blob/main/node/docs/TROUBLESHOOTING.md#{{ $labels.reason }}"
       - alert: BatonNodeProblem
-        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|binary_mismatch|query|upgrade|scheduled|replica"} == 1
+        expr: baton_health{reason=~"no_cluster|no_leader|behind|slow|disk_low|clock|application|backup|certificate|index_behind|webhook|bridge|binary_mismatch|cannot_restart|query|upgrade|scheduled|replica"} == 1
         # A node reports failed fetches ("application") for only 10 minutes, so the wait must be shorter than that.
         for: 5m
         labels: {severity: warning}

@@ -29,13 +29,13 @@ func newCheckCmd(p *cmdutil.Program) *cobra.Command {
 		Short: "Check whether a node is safe to stop or to wipe, or is a healthy voter",
 		Args:  cobra.NoArgs,
 		Long: "check --stop ID queries all members, and succeeds if the chain would keep running without that\n" +
-			"node: there is a leader, and the other voters that respond, have caught up and can store blocks\n" +
-			"still form a majority. A full disk or a missing application version does not count against the\n" +
-			"other voters if ID has the same problem. check reserves nothing, so two operators who check at the\n" +
-			"same time may both succeed. Check and stop one machine at a time (in Ansible, use serial: 1).\n\n" +
-			"check --stop also fails if the node might not start again, because its data disk has less than\n" +
-			"48 MiB free or a disk is failing. On the node's own machine, it also validates the config, the\n" +
-			"keys and the listen addresses.\n\n" +
+			"node: there is a leader, and the other voters that it sees acknowledging blocks, and that report no\n" +
+			"problem, still form a majority. A full disk or a missing application version does not count against\n" +
+			"the other voters if ID has the same problem. check reserves nothing, so two operators who check at\n" +
+			"the same time may both succeed. Check and stop one machine at a time (in Ansible, use serial: 1).\n\n" +
+			"check --stop also fails if the node might not start again, because its files are invalid, its data\n" +
+			"disk has less than 48 MiB free or a disk is failing. On the node's own machine, it also checks the\n" +
+			"listen addresses, and that the installed binary contains the chain's application version.\n\n" +
 			"check --wipe ID succeeds if the cluster can do without that node's data directory: the other\n" +
 			"voters form a working majority, and a quorum of the other members stores its old blocks. Use it\n" +
 			"before you stop a node to reinitialize, replace or remove it, because the other members may still\n" +

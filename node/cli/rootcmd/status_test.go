@@ -60,6 +60,7 @@ func TestStatus(t *testing.T) {
 		view.Members[i].NodeReport = api.NodeReport{Height: h, Term: 4, Ready: true, Version: "1.0", UptimeMs: 60_000}
 	}
 	view.Members[1].Unlinked = []string{"node3"}
+	view.Members[1].Acknowledging = []string{"node1", "node2"}
 	view.Members[1].Problems = []api.Problem{health.NewProblem(api.ReasonDiskLow, "little \x1b[2Jspace")}
 	view.Verdict = health.Evaluate(&view)
 	url := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -149,6 +150,7 @@ func TestStatusWaitsForLearner(t *testing.T) {
 			{ID: "b", Voter: true, Alive: true, NodeReport: api.NodeReport{Ready: true}},
 			{ID: "c", Voter: n > 4, Alive: true, NodeReport: api.NodeReport{Ready: n > 3}},
 		}}
+		view.Members[0].Acknowledging = []string{"a", "b", "c"}
 		view.Verdict = health.Evaluate(&view)
 		clitest.Reply(t, w, http.StatusOK, view)
 	})

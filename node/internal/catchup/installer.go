@@ -31,6 +31,11 @@ const (
 
 	minRetryDelay, maxRetryDelay = time.Second, 30 * time.Second
 
+	// A transfer that has made no progress for stuckAfter no longer keeps the node out of elections. holdInterval is
+	// how often that is checked.
+	stuckAfter   = 3 * time.Second
+	holdInterval = 100 * time.Millisecond
+
 	progressInterval = 2 * time.Second // interval between progress log lines
 	warnInterval     = time.Minute
 
@@ -43,7 +48,7 @@ const (
 )
 
 var (
-	// ErrElected is returned by Install if this node is elected leader during the transfer.
+	// ErrElected is returned by Install if it has aborted the transfer so that this node can lead.
 	ErrElected = errors.New("this node was elected leader")
 	// errReplayPreferred is returned when replaying blocks is preferable to transferring the offered snapshot.
 	errReplayPreferred = errors.New("replaying blocks is preferable to installing a snapshot")
@@ -74,6 +79,7 @@ type Installer struct {
 type failedBlock struct {
 	replication.Ref
 	cause error
+	at    time.Time
 }
 
 // NewInstaller returns an Installer, which does nothing until Run is called.
@@ -115,12 +121,20 @@ func (i *Installer) OnPruned(base block.Height, peer string) {
 func (i *Installer) OnNotReproduced(ref replication.Ref, cause error) {
 	i.mu.Lock()
 	known := i.refused.Ref == ref
-	i.refused = failedBlock{ref, cause}
+	i.refused = failedBlock{ref, cause, time.Now()}
 	i.mu.Unlock()
 	i.deps.Monitor.Note("", health.NewProblem(api.ReasonNondeterminism, "%v", cause), nondeterminismTTL)
 	if !known {
 		wait.Wake(i.signal)
 	}
+}
+
+// HasDiverged reports whether this node has recently failed to reproduce a block that a majority committed. Even if it
+// has skipped that block, it will probably refuse the next block of the same kind.
+func (i *Installer) HasDiverged() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.refused.cause != nil && time.Since(i.refused.at) < nondeterminismTTL
 }
 
 // unreproducibleBlock returns the unreproducible block that prevents this node from making progress, or the zero value
@@ -206,6 +220,7 @@ func (i *Installer) Run(ctx context.Context) {
 			case errors.Is(err, fastsync.ErrNotStoredYet) && i.deps.Members != nil:
 			case errors.Is(err, ErrElected):
 				i.deps.Logger.Info().Err(err).Msg("aborted snapshot download")
+				pause, retry = retry, min(2*retry, maxRetryDelay) // each attempt may interrupt the takeover
 			default:
 				if !errors.Is(err, errReplayPreferred) && !i.isObserver() { // observers poll too often to log
 					i.deps.Logger.Warn().Err(err).Dur("retry_after", retry).
@@ -229,6 +244,9 @@ func (i *Installer) isObserver() bool {
 // snapshot when it needs blocks that a peer has pruned, or lags by more than one checkpoint interval and PreferBlocks
 // is not set. If the sync mode gives a start height, a node without blocks instead waits until a peer has reached that
 // height.
+//
+// A node that returns after a long absence can win an election before it has found a snapshot, so an election winner
+// keeps looking until its takeover is complete.
 func (i *Installer) needsSnapshot() bool {
 	v := i.deps.Follower.View()
 	if i.isObserver() {
@@ -237,7 +255,7 @@ func (i *Installer) needsSnapshot() bool {
 	if i.unreproducibleBlock().cause != nil {
 		return v.Role != core.RoleLeader
 	}
-	if v.Role == core.RoleLeader || v.Members < 2 || !i.mayInstall() {
+	if v.Leading || v.Members < 2 || !i.mayInstall() {
 		return false
 	}
 	if i.cfg.Mode.From() > 0 {
@@ -307,9 +325,9 @@ func (i *Installer) checkWorthInstalling(h block.Height) error {
 
 // Install downloads the offered snapshot and installs it. Block fetching is suspended in the meantime.
 //
-// If this node is elected leader, Install aborts and returns ErrElected, because no checkpoints are written during a
-// transfer, and a leader that cannot write checkpoints soon stops producing blocks. The next transfer reuses the part
-// of the state that has already been verified.
+// If this node becomes the leader, or wins an election while the transfer is stuck, Install aborts and returns
+// ErrElected. No checkpoints are written during a transfer, and a leader that cannot write checkpoints soon stops
+// producing blocks. The next transfer reuses the part of the state that has already been verified.
 func (i *Installer) Install(ctx context.Context, offer fastsync.Offer) (err error) {
 	i.setBusy(true)
 	defer i.setBusy(false)
@@ -322,16 +340,19 @@ func (i *Installer) Install(ctx context.Context, offer fastsync.Offer) (err erro
 			err = ErrElected
 		}
 	}()
-	wg.Go(func() {
-		if i.deps.Election != nil && i.deps.Election.AwaitElected(ctx) {
-			cancel(ErrElected)
-		}
-	})
+	started := time.Now()
+	if i.deps.Election != nil {
+		wg.Go(func() {
+			if i.deps.Election.AwaitLeading(ctx) {
+				cancel(ErrElected)
+			}
+		})
+		wg.Go(func() { cancel(i.holdCampaign(ctx, started)) })
+	}
 	wg.Go(func() { i.logProgress(ctx) })
 
 	log := i.deps.Logger
 	h := uint64(offer.Final.Block.Header.Height)
-	started := time.Now()
 	log.Info().Uint64("height", h).Uint64("local_height", uint64(i.deps.Chain.Height())).Strs("from", offer.Peers).
 		Msg("started downloading snapshot from peers")
 	writer, snapshot, err := i.deps.Snapshots.Transfer(ctx, i.deps.Store, offer)
@@ -346,6 +367,27 @@ func (i *Installer) Install(ctx context.Context, offer fastsync.Offer) (err erro
 	log.Info().Uint64("height", uint64(snapshot.Final.Block.Header.Height)).Uint64("bytes", p.Bytes).
 		Uint64("nodes", p.Nodes).Dur("took", time.Since(started)).
 		Msg("finished fast sync; resuming block replication")
+	return nil
+}
+
+// holdCampaign keeps this node out of elections for as long as the transfer that began at started makes progress. It
+// returns ErrElected if the node has won an election and the transfer is stuck, and nil when ctx is done.
+func (i *Installer) holdCampaign(ctx context.Context, started time.Time) error {
+	defer i.deps.Election.HoldCampaign(false)
+	for requested := started; wait.Sleep(ctx, holdInterval); {
+		p := i.deps.Snapshots.Progress()
+		if !p.Running {
+			// Only the download can get stuck. The steps before and after it are local, or have short timeouts.
+			requested = time.Now()
+		}
+		stuck := min(time.Since(requested), time.Since(p.AdvancedAt)) > stuckAfter
+		// The node may catch up through replication in the meantime, and then no longer needs the snapshot.
+		needed := i.deps.Store.Committed().Height < p.Height
+		i.deps.Election.HoldCampaign(p.AdvancedAt.After(started) && !stuck && needed)
+		if stuck && i.deps.Follower.View().Role == core.RoleLeader {
+			return ErrElected
+		}
+	}
 	return nil
 }
 

@@ -1,12 +1,15 @@
 package catchup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -26,6 +29,7 @@ type fakePeers struct {
 	fetch     func(ctx context.Context) error // called by Transfer
 	terms     map[string]core.Term            // each member's certificate term
 	least, at block.Height                    // arguments of the last OfferAtLeast call
+	progress  atomic.Pointer[fastsync.Progress]
 }
 
 func (o *fakePeers) offer() fastsync.Offer {
@@ -43,7 +47,9 @@ func (o *fakePeers) OfferAtLeast(_ context.Context, least, at block.Height) (fas
 	return o.offer(), nil
 }
 
-func (o *fakePeers) Progress() fastsync.Progress { return fastsync.Progress{} }
+func (o *fakePeers) Progress() fastsync.Progress {
+	return *cmp.Or(o.progress.Load(), &fastsync.Progress{})
+}
 
 func (o *fakePeers) Transfer(ctx context.Context, into *blockstore.Store,
 	offer fastsync.Offer,
@@ -72,6 +78,8 @@ func (o *fakePeers) CommitTerm(_ context.Context, id string, _ replication.Ref) 
 type fakeNode struct {
 	Chain
 	highest block.Height
+
+	held atomic.Bool // the argument of the last HoldCampaign call
 
 	mu       sync.Mutex
 	paused   []bool
@@ -104,7 +112,7 @@ func (*fakeNode) AwaitFollower(context.Context) bool { return true }
 
 func (*fakeNode) CommitTerm(context.Context, replication.Ref) (core.Term, error) { return 3, nil }
 
-func (n *fakeNode) AwaitElected(ctx context.Context) bool {
+func (n *fakeNode) AwaitLeading(ctx context.Context) bool {
 	select {
 	case <-n.elected:
 		return true
@@ -112,6 +120,8 @@ func (n *fakeNode) AwaitElected(ctx context.Context) bool {
 		return false
 	}
 }
+
+func (n *fakeNode) HoldCampaign(on bool) { n.held.Store(on) }
 
 func (n *fakeNode) SetSnapshotPending(on bool) {
 	n.mu.Lock()
@@ -137,7 +147,7 @@ func TestOfferAboveARefusedBlock(t *testing.T) {
 		cfg.Pin.Height = 5
 		o := &fakePeers{blocks: storetest.Chain(20)}
 		i, _ := newInstaller(t, cfg, o)
-		i.refused = failedBlock{replication.Ref{Height: 3}, errors.New("another state")}
+		i.refused = failedBlock{Ref: replication.Ref{Height: 3}, cause: errors.New("another state")}
 		if _, err := i.findSnapshotOffer(t.Context()); err != nil || o.least != 3 || o.at != want {
 			t.Errorf("mode %s: asked for at least %d and at most %d, want 3 and %d; %v", mode, o.least, o.at, want, err)
 		}
@@ -162,8 +172,11 @@ func TestNeedsSnapshot(t *testing.T) {
 		"mode from":                {cfg: from(20), want: true},
 		"mode from, not there yet": {cfg: from(21)},
 		"mode from, has blocks":    {cfg: from(5), height: 1},
-		"a leader": {cfg: settings.Default().Sync, change: func(v *replication.View) {
+		"an election winner": {cfg: settings.Default().Sync, want: true, change: func(v *replication.View) {
 			v.Role = core.RoleLeader
+		}},
+		"a leader": {cfg: settings.Default().Sync, change: func(v *replication.View) {
+			v.Role, v.Leading = core.RoleLeader, true
 		}},
 		"a node that is on its own": {cfg: settings.Default().Sync, change: func(v *replication.View) {
 			v.Members = 1
@@ -221,6 +234,39 @@ func TestTransferEndsWithElection(t *testing.T) {
 	}
 }
 
+// TestStuckTransferAllowsElection verifies that a node stays out of elections only while its transfer advances, and
+// that a stuck transfer does not delay the takeover of a node that has won.
+func TestStuckTransferAllowsElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := &fakePeers{blocks: storetest.Chain(20)}
+		i, n := newInstaller(t, settings.Default().Sync, o)
+		n.view.Role = core.RoleLeader
+		wantHeld := func(when string, want bool) {
+			time.Sleep(2 * holdInterval)
+			if got := n.held.Load(); got != want {
+				t.Errorf("%s: the campaign is held: %t, want %t", when, got, want)
+			}
+		}
+		o.fetch = func(ctx context.Context) error {
+			time.Sleep(2 * stuckAfter) // the store is busy, which does not make the download stuck
+			wantHeld("before the first data", false)
+			for end := time.Now().Add(3 * stuckAfter); time.Now().Before(end); {
+				o.progress.Store(&fastsync.Progress{Height: 20, Running: true, AdvancedAt: time.Now()})
+				wantHeld("while data arrives", true)
+			}
+			if ctx.Err() != nil {
+				t.Error("the transfer was aborted while it advanced")
+			}
+			time.Sleep(stuckAfter)
+			wantHeld("when the transfer is stuck", false)
+			return ctx.Err()
+		}
+		if err := i.Install(t.Context(), o.offer()); !errors.Is(err, ErrElected) {
+			t.Errorf("the stuck transfer ended with %v, want ErrElected", err)
+		}
+	})
+}
+
 // TestRunFails verifies that a snapshot that contradicts the trusted block stops the node.
 func TestRunFails(t *testing.T) {
 	o := &fakePeers{blocks: storetest.Chain(20), fetch: func(context.Context) error { return fastsync.ErrUntrusted }}
@@ -262,7 +308,7 @@ func TestSkippingABlockRequiresAPin(t *testing.T) {
 			o := &fakePeers{blocks: storetest.Chain(5), fetch: func(context.Context) error { return execution.ErrForked }}
 			i, _ := newInstaller(t, settings.Sync{Mode: settings.ModeFrom(1), Pin: pin}, o)
 			node := &failedNode{}
-			i.deps.Owner, i.refused = node, failedBlock{replication.Ref{Height: 3}, mismatch}
+			i.deps.Owner, i.refused = node, failedBlock{Ref: replication.Ref{Height: 3}, cause: mismatch}
 			ctx, cancel := context.WithTimeout(t.Context(), maxRetryDelay)
 			defer cancel()
 			if i.Run(ctx); !errors.Is(node.err, want) {

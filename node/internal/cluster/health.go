@@ -79,6 +79,7 @@ type Health struct {
 	wake        chan struct{} // requests an immediate check
 	stopping    atomic.Bool   // this node must not be elected again, even if all checks pass
 	noSpace     atomic.Bool
+	quorumFull  atomic.Bool
 	free        atomic.Uint64
 	impaired    atomic.Bool // a check other than the speed check has failed
 	unfitReason atomic.Pointer[string]
@@ -106,9 +107,15 @@ func (h *Health) Problems() []api.Problem {
 	return h.problems
 }
 
-// NoSpace reports whether the free disk space has dropped below the reserve. If so, this node must not accept new
-// transactions as the leader (PROTOCOL R24).
+// NoSpace reports whether this node's free disk space has dropped below the reserve.
 func (h *Health) NoSpace() bool { return h.noSpace.Load() }
+
+// SetQuorumFull records the latest result of [health.DetectFullQuorum].
+func (h *Health) SetQuorumFull(full bool) { h.quorumFull.Store(full) }
+
+// ReadOnly reports whether this node's disk, or a disk that the majority needs, is below the reserve. If so, this node
+// must not accept new transactions as the leader (PROTOCOL R24).
+func (h *Health) ReadOnly() bool { return h.NoSpace() || h.quorumFull.Load() }
 
 // Impaired reports whether this node should not lead for a reason other than being slow.
 func (h *Health) Impaired() bool { return h.impaired.Load() || h.Stopping() }
@@ -193,7 +200,7 @@ func (h *Health) setResults(disk, store, app, other error) {
 		problems = append(problems, problemFromError(app, api.ReasonApplication))
 	}
 	slow, yields := h.cfg.Latency.slowStatus()
-	if slow != "" {
+	if slow != "" && !h.cfg.Latency.IsDistant() {
 		problems = append(problems, health.NewProblem(api.ReasonSlow, "%s", slow))
 	}
 	err, fitness, reason := errors.Join(disk, store, app, other), core.Fit, ""

@@ -100,6 +100,7 @@ type latencyResult struct {
 	unexplained int64
 	minRTT      map[string]time.Duration // by member
 	slow        string                   // why this node is slow, or "" if it is not
+	distant     bool                     // it is slow only because it is far from the other voters
 	yields      bool                     // whether it should leave leadership to a faster node
 	yielded     time.Time                // when it last gave up leadership for being slow
 }
@@ -123,6 +124,14 @@ func (lm *LatencyMonitor) slowStatus() (reason string, yields bool) {
 	}
 	r := lm.latestResult()
 	return r.slow, r.yields
+}
+
+// IsDistant reports whether this node leaves the leadership to others only because it is far from them. That is normal
+// in a cluster that spans several sites, so it is not a health problem. A distant leader that must keep leading for now
+// is reported as slow.
+func (lm *LatencyMonitor) IsDistant() bool {
+	r := lm.latestResult()
+	return r.distant && r.yields
 }
 
 // Report returns the values for the Latency and SinceYieldMs fields of [api.NodeReport].
@@ -309,14 +318,15 @@ func (lm *LatencyMonitor) compareWithPeers(
 	r *latencyResult, status *core.Status, reports map[string]api.NodeReport, now time.Time,
 ) {
 	old := lm.latestResult()
-	r.slow, r.yielded = old.slow, old.yielded
+	r.slow, r.distant, r.yielded = old.slow, old.distant, old.yielded
 	local := r.latency
 	local.Jitter = r.unexplained
 	leads := status.Role == core.RoleLeader
 	if leads && !slices.ContainsFunc(lm.queued, func(q latencySample) bool { return q.took < pingInterval }) {
 		local.MinRTT = 0 // the leader's own blocks may have saturated the link for the whole window
 	}
-	reason, answering, able := "", false, false // answering: another voter has reported; able: it reported measurements
+	reason, distant := "", false
+	answering, able := false, false // answering: another voter has reported; able: it reported measurements
 	for _, id := range slices.Sorted(maps.Keys(reports)) {
 		other := reports[id]
 		at := now.Add(-time.Duration(other.SinceYieldMs) * time.Millisecond)
@@ -330,6 +340,7 @@ func (lm *LatencyMonitor) compareWithPeers(
 		// Compare only with a voter that is not itself slower than this node in some other respect.
 		if reason == "" && other.Ready && slowReason(other.Latency, r.latency, "") == "" {
 			reason = slowReason(local, other.Latency, id)
+			distant = slowReason(api.Latency{Execution: local.Execution, Jitter: local.Jitter}, other.Latency, id) == ""
 		}
 	}
 	switch {
@@ -341,9 +352,9 @@ func (lm *LatencyMonitor) compareWithPeers(
 		lm.behind = max(lm.behind-1, 0)
 	}
 	if lm.behind == 0 {
-		r.slow = ""
-	} else if lm.behind == slowAfter && r.slow == "" {
-		r.slow = reason
+		r.slow, r.distant = "", false
+	} else if lm.behind == slowAfter && (r.slow == "" || r.distant != distant) {
+		r.slow, r.distant = reason, distant
 	}
 	if lm.yielding && !leads {
 		r.yielded, lm.lastYield = now, now
@@ -364,12 +375,12 @@ func slowReason(local, other api.Latency, id string) string {
 		margin       time.Duration
 		text         string
 	}{
-		{local.MinRTT, other.MinRTT, 10 * time.Millisecond, "reaching a majority takes %s"},
 		{local.Execution, other.Execution, 10 * time.Millisecond, "executing a transaction takes %s"},
 		{
 			local.Jitter, other.Jitter, 50 * time.Millisecond,
 			"packet loss or CPU contention often causes delays of %s or more",
 		},
+		{local.MinRTT, other.MinRTT, 10 * time.Millisecond, "reaching a majority takes %s"},
 	} {
 		if f.other > 0 && fromMicros(f.local) > slowFactor*fromMicros(f.other)+f.margin {
 			return fmt.Sprintf("the node is slow: "+f.text+" (%s: %s)", health.FormatDuration(fromMicros(f.local)), id,

@@ -143,14 +143,15 @@ type PeersFile struct {
 	ID   string // the local node's id
 }
 
-func (f PeersFile) path() string { return filepath.Join(f.Dir, f.ID+".peers.json") }
+// Path returns the path of the file.
+func (f PeersFile) Path() string { return filepath.Join(f.Dir, f.ID+".peers.json") }
 
 // Read returns the content of the file, or the zero value if there is no file.
 func (f PeersFile) Read() (s StoredPeers, err error) {
 	if f.Dir == "" {
 		return s, nil
 	}
-	raw, err := blockstore.ReadFile(f.Disk, f.path())
+	raw, err := blockstore.ReadFile(f.Disk, f.Path())
 	if errors.Is(err, os.ErrNotExist) {
 		return s, nil
 	}
@@ -158,14 +159,14 @@ func (f PeersFile) Read() (s StoredPeers, err error) {
 		err = json.Unmarshal(raw, &s)
 	}
 	if err != nil {
-		return s, fmt.Errorf("%s is unreadable; delete it so that the node recreates it: %w", f.path(), err)
+		return s, fmt.Errorf("%s is unreadable; delete it so that the node recreates it: %w", f.Path(), err)
 	}
 	return s, nil
 }
 
 func (f PeersFile) write(s StoredPeers) error {
 	text, _ := json.MarshalIndent(s, "", "  ") // cannot fail for this type
-	return blockstore.ReplaceFile(f.Disk, f.path(), string(text)+"\n")
+	return blockstore.ReplaceFile(f.Disk, f.Path(), string(text)+"\n")
 }
 
 // Latest returns the peers of the latest configuration that the node has stored, either in the peers file or, if the

@@ -49,6 +49,11 @@ func (l *Loop) SetSnapshotPending(on bool) {
 	l.election.Post(func(core.Instant, *core.Core) {})
 }
 
+// HoldCampaign keeps this node from campaigning, or allows it again. See [replication.Chain.HoldCampaign].
+func (l *Loop) HoldCampaign(on bool) {
+	l.election.Post(func(core.Instant, *core.Core) { l.chain.HoldCampaign(on) })
+}
+
 // pauseFetching pauses block fetching while a snapshot is being downloaded, and resumes it afterwards. A leader or
 // candidate keeps fetching, because it is not allowed to install the snapshot, and the cluster may be waiting for it to
 // catch up and start proposing.

@@ -93,10 +93,13 @@ type LatencyMonitor interface {
 	RecordExecution(took time.Duration, txs int)
 }
 
-// Disk reports on the disk that holds this node's data directory.
+// Disk reports on the disks that hold the data directories.
 type Disk interface {
-	// NoSpace reports whether the disk is too full to store new blocks.
+	// NoSpace reports whether this node's disk is too full to store new blocks.
 	NoSpace() bool
+	// ReadOnly reports whether this node, as the leader, must not extend the chain for clients or scheduled messages,
+	// because its own disk or a disk that the majority needs is too full (PROTOCOL R24).
+	ReadOnly() bool
 }
 
 // Backups reports a processor's backup progress, so that blocks are not pruned before they are backed up.

@@ -25,7 +25,7 @@ func (e *Engine) timerDelay(t buildTarget, nowMs int64) time.Duration {
 	if dueMs > max(nowMs, parent.TimeMs()) {
 		return time.Duration(min(dueMs-nowMs, maxTimerWait.Milliseconds())) * time.Millisecond
 	}
-	if e.cfg.Disk != nil && e.cfg.Disk.NoSpace() { // do not spend the reserved disk space on new blocks
+	if e.cfg.Disk != nil && e.cfg.Disk.ReadOnly() { // do not spend the reserved disk space on new blocks
 		return maxTimerWait
 	}
 	if e.cfg.Growth.IsLow(time.Now()) { // recurring messages could fill the disks and crowd out clients

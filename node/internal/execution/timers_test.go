@@ -22,7 +22,8 @@ func alarmApp() chain.App {
 
 type fullDisk bool
 
-func (d fullDisk) NoSpace() bool { return bool(d) }
+func (fullDisk) NoSpace() bool    { return false } // the full disk is another voter's
+func (d fullDisk) ReadOnly() bool { return bool(d) }
 
 func TestTimerDelay(t *testing.T) {
 	w := newChainFixture(t)

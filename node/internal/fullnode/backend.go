@@ -27,13 +27,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
-const (
-	// MaxReadyLag is how many blocks a ready node may be behind the leader.
-	MaxReadyLag = 50
-	// subscriberBuffer is how many events a subscriber may fall behind before its channel is closed. Events for failed
-	// transactions are dropped earlier than that, but there is room for those of one full batch.
-	subscriberBuffer = 2 * api.MaxBatchSize
-)
+// subscriberBuffer is how many events a subscriber may fall behind before its channel is closed. Events for failed
+// transactions are dropped earlier than that, but there is room for those of one full batch.
+const subscriberBuffer = 2 * api.MaxBatchSize
 
 // Backend provides the public methods that processors and replicas have in common. Both embed it.
 type Backend struct {
@@ -150,17 +146,6 @@ func (b *Backend) DryRun(ctx context.Context, tx *block.Tx) (api.DryRun, error) 
 	return out, nil
 }
 
-// SetPendingRestart sets what the node reports as [api.NodeReport.PendingRestart].
-func (b *Backend) SetPendingRestart(changes []string) { b.node.pendingRestart.Store(&changes) }
-
-// PendingRestart returns the changes most recently passed to [Backend.SetPendingRestart].
-func (n *Node) PendingRestart() []string {
-	if changes := n.pendingRestart.Load(); changes != nil {
-		return *changes
-	}
-	return nil
-}
-
 // SetRateLimit changes how many requests per second the API accepts from each client (see server.Config).
 func (b *Backend) SetRateLimit(perSecond, burst int) { b.node.server.SetRateLimit(perSecond, burst) }
 
@@ -198,7 +183,11 @@ func (n *Node) Status(st *statemachine.State) api.Status {
 		CodeVersion: strings.Join(versions, ","), CodeVersions: versions,
 		PID: os.Getpid(), SupervisorPID: n.cfg.SupervisorPID, Members: []api.Member{},
 		Health: health.Summary(problems), Problems: problems,
-		Syncing: n.role.Follower.View().LeaderHeight > st.Height()+MaxReadyLag,
+		Syncing: n.BlocksBehind() > 0,
+	}
+	history := st.Versions()
+	for _, v := range history[:len(history)-1] {
+		out.PastVersions = append(out.PastVersions, v.Version)
 	}
 	if p, busy := n.Installer.Progress(); busy {
 		out.Syncing = true
@@ -247,7 +236,7 @@ func BoolToFloat(ok bool) float64 {
 }
 
 func (n *Node) collectMetrics(s Samples) {
-	s.Gauge("ready", "1 while the node is caught up and in contact with a leader.",
+	s.Gauge("ready", "1 while the node can serve reads and get transactions to the leader.",
 		BoolToFloat(n.role.Node.Ready() == nil))
 	s.Gauge("code_missing",
 		"1 while this binary lacks the code version that the next block requires. Install the newer binary.",

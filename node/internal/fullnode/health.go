@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -34,6 +35,10 @@ func (n *Node) CheckHealth(now time.Time) []api.Problem {
 	}
 	if err := n.Scrubber.Failure(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonDiskFailing, "stored data cannot be read: %.300v", err))
+	}
+	if err := n.restartErr.Load(); err != nil && *err != nil {
+		problems = append(problems, health.NewProblem(api.ReasonCannotRestart, "the node would fail to restart: %.500s",
+			strings.ReplaceAll((*err).Error(), "\n", "; ")))
 	}
 	for _, s := range n.services {
 		if source, ok := s.(health.Source); ok {
@@ -87,6 +92,7 @@ func ReplicaProblemText(r api.Reason) string {
 		api.ReasonIndexBehind:    "the index is behind or incomplete",
 		api.ReasonWebhook:        "a webhook is failing or behind",
 		api.ReasonBridge:         "a bridge role is failing",
+		api.ReasonCannotRestart:  "the node would fail to restart with its current files",
 		api.ReasonCertificate:    "the TLS certificate is expiring or invalid",
 	}[r]
 }

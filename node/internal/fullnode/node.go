@@ -66,7 +66,10 @@ type Node struct {
 	services  []Service
 
 	pendingRestart atomic.Pointer[[]string]
+	restartErr     atomic.Pointer[error] // see Backend.SetRestartError
+	checking       sync.Mutex            // held while Backend.CheckChain reads the store
 	historySample  atomic.Pointer[historySample]
+	lag            lagTracker
 
 	cfg   *Config
 	files FDLimits
@@ -88,6 +91,8 @@ type Role struct {
 	// Node is the processor or replica itself.
 	Node interface {
 		Ready() error
+		// LeaderHeight returns the leader's height, or false if this node is not in contact with a leader.
+		LeaderHeight() (block.Height, bool)
 		CheckFork() error
 		Cluster() api.Cluster
 		// Disabled returns the message types that operators have disabled for the given application version.
@@ -441,6 +446,8 @@ func (n *Node) Stop(components ...io.Closer) (err error) {
 		err = errors.Join(err, p.Close())
 	}
 	n.tasks.Wait()
+	n.checking.Lock() // wait for a running check, because the caller is about to close the store
+	defer n.checking.Unlock()
 	n.Backend.StopQueries()
 	for _, s := range n.services {
 		err = errors.Join(err, s.Close())

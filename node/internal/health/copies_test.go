@@ -55,8 +55,8 @@ func TestVerdictCountsCopies(t *testing.T) {
 		},
 		"a silent holder": {
 			histories{full, full, late, late, late},
-			func(c *api.Cluster) { kill(c, 0) },
-			"WARNING: 4 of 5 voters, 1 more may stop, no disk may be lost", "1 of 3 copies (only n2)",
+			func(c *api.Cluster) { kill(c, 1) },
+			"WARNING: 4 of 5 voters, 1 more may stop, no disk may be lost", "1 of 3 copies (only n1)",
 		},
 		"a corrupt holder": {
 			histories{full, late, late, late, late},

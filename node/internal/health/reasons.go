@@ -65,7 +65,7 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonIsolated, alarm: true, quiet: gracePeriod,
-		cause: "A replica cannot reach any processor, or its token is refused. A processor knows only outdated " +
+		cause: "A replica reaches no ready processor, or its token is refused. A processor knows only outdated " +
 			"keys for its peers, and needs [new files](KEYS.md#a-node-has-outdated-keys).",
 		advice: "Check the processors and the network to them, including any proxy. If they require a token, check " +
 			"the replica's keys.token.",
@@ -119,7 +119,8 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonDiskFull, alarm: true,
-		cause: "Less than a quarter of `limits.min_free_bytes` is free. A leader refuses transactions with 507.",
+		cause: "Less than a quarter of `limits.min_free_bytes` is free. If that node leads, or the " +
+			"majority needs it, transactions are refused with 507.",
 		advice: "Free space on that disk or enlarge it. Leave the node running: it resumes by itself, but it cannot " +
 			"start on a completely full disk.",
 		guide: "OPERATING.md#limit-the-disk-space",
@@ -197,6 +198,12 @@ var reasonInfos = []reasonInfo{
 		advice: "Read the stack trace in that node's log, and fix the bug.",
 	},
 	{
+		reason: api.ReasonCannotRestart, alarm: true, quiet: gracePeriod,
+		cause: "The node's config, keys, genesis file, certificate or tokens have changed on disk, and a start would " +
+			"refuse them. The node keeps working until its next restart or crash.",
+		advice: "Correct the file on that machine, and do not restart the node until the warning has gone.",
+	},
+	{
 		reason: api.ReasonQuery, alarm: true,
 		cause: "A query or dry run is still running 2 s after its request, or has terminated the process twice. " +
 			"The node refuses that query, or all dry runs, with 503.",
@@ -238,7 +245,7 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonSlow,
 		cause: "The node is [much slower](OPERATING.md#leader-placement) than another voter, and leaves the " +
 			"leadership to that voter.",
-		advice: "Check the network and the load on that machine with `baton doctor`. If it is small or remote on " +
+		advice: "Check the network and the load on that machine with `baton doctor`. If it is small on " +
 			"purpose, set \"lead\": \"last\" in its config.",
 	},
 	{

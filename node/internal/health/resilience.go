@@ -54,8 +54,9 @@ const (
 // Assess decides which failures the cluster c can survive. The verdict, the metrics and every check that guards an
 // operator's action rely on it. A check assesses the cluster as it would be after the action.
 //
-// A voter counts only if a recent report shows that it is replicating, and is connected to the other voters that count.
-// Every responding member, including a learner, counts as a copy of the blocks that it stores.
+// A voter counts only if the leader sees it acknowledge blocks. That is not sufficient: the voter must also report no
+// problem that is about to stop it, and be connected to the other voters that count. Every responding member, including
+// a learner, counts as a copy of the blocks that it stores.
 func Assess(c *api.Cluster) Resilience {
 	r := Resilience{Quorum: c.Quorum, UnderReplicated: findUnderReplicated(c)}
 	var fit []api.ClusterMember
@@ -144,6 +145,8 @@ func unfitReason(c *api.Cluster, m api.ClusterMember) string {
 	switch {
 	case m.Stopping:
 		return "is stopping"
+	case m.Diverged:
+		return "has failed to reproduce a committed block: check its binary, and restart it"
 	case m.Starting:
 		return "has just started"
 	case leaderless && m.Leader == "" && c.Leader != "":
@@ -154,8 +157,28 @@ func unfitReason(c *api.Cluster, m api.ClusterMember) string {
 		// The leader reports a new configuration at once, but sends it only after its own fsync (PROTOCOL R14). If the
 		// leader stops in between, the others hold their election with the previous voters, who may lack a majority.
 		return "has not received the latest cluster configuration"
+	case !isAcknowledging(c, m):
+		return "is not seen to acknowledge the leader's blocks in time"
 	}
 	return ""
+}
+
+// isAcknowledging reports whether the leader has recently confirmed that m acknowledges its blocks. Nobody acknowledges
+// anything during an election, so it returns true until the new leader has had time to report.
+func isAcknowledging(c *api.Cluster, m api.ClusterMember) bool {
+	if c.Leader == "" || c.Settling {
+		return true
+	}
+	leader, _ := FindMember(c, c.Leader)
+	return HasFreshReport(leader) && slices.Contains(leader.Acknowledging, m.ID)
+}
+
+// AwaitsAcknowledgement reports whether a voter in c responds to status requests, but the leader has not seen it
+// acknowledge its blocks.
+func AwaitsAcknowledgement(c *api.Cluster) bool {
+	return slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool {
+		return m.Voter && !m.Unreachable && HasFreshReport(m) && !isAcknowledging(c, m)
+	})
 }
 
 // isCaughtUp reports whether m has the latest blocks. No node is ready during an election, so readiness is ignored

@@ -1,6 +1,11 @@
 package health
 
-import "github.com/baton-ha/baton/node/api"
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/baton-ha/baton/node/api"
+)
 
 // A node that reaches none of its peers cannot tell whether they are lost. A firewall or an outdated address is far
 // more likely, and the cluster may be healthy without this node. The advice in this file therefore starts with the
@@ -39,5 +44,28 @@ func noMajorityProblem(c *api.Cluster, r Resilience) api.Problem {
 	if reachesNoPeer(c, func(m api.ClusterMember) bool { return m.Alive }) {
 		p.Next = checkNetworkAdvice + " A node that you have replaced needs its new files. " + lostMachinesAdvice
 	}
+	p.Next = cmp.Or(lastReportAdvice(c), p.Next)
 	return p
+}
+
+// lastReportedProblem returns a problem from the last report of a member that has gone silent, if that problem can stop
+// a node or keep it from starting.
+func lastReportedProblem(m api.ClusterMember) (api.Problem, bool) {
+	if m.Alive {
+		return api.Problem{}, false
+	}
+	return FindProblem(m.Problems, api.ReasonDiskFull, api.ReasonDiskLow, api.ReasonDiskFailing, api.ReasonCorrupt,
+		api.ReasonCrashed, api.ReasonHandler, api.ReasonCannotRestart)
+}
+
+// lastReportAdvice returns advice if the last report of a silent member explains the silence, and otherwise "".
+func lastReportAdvice(c *api.Cluster) string {
+	for _, m := range c.Members {
+		if p, found := lastReportedProblem(m); found && !m.Held {
+			return fmt.Sprintf("Before %s stopped responding, it reported: %s. Read its log, fix the cause, and start "+
+				"the node. If the node is running, check the network. %s", FormatMember(m.ID, m.Addr), p.Text,
+				lostMachinesAdvice)
+		}
+	}
+	return ""
 }

@@ -165,6 +165,8 @@ func (n *Node) localReport() api.NodeReport {
 		CodeVersions: s.CodeVersions, ClockMs: n.clocks.LocalMs(), Version: n.cfg.Version, Problems: s.Problems,
 		Empty: s.ConfigVersion == 0, Starting: n.raft.Status().CheckingDir, Stopping: n.stopping.Load(),
 		StoredHistory: n.fullNode.StoredHistory(), Fingerprints: n.fullNode.Fingerprints,
+		Acknowledging: n.loop.Acknowledging(), Distant: n.latency.IsDistant(),
+		Diverged: n.fullNode.Installer.HasDiverged(),
 	}
 	connected := n.link.Connected()
 	for _, m := range s.Members {

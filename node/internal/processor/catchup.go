@@ -40,10 +40,13 @@ func (c catchupAdapter) ReplaceChain(ctx context.Context, s *blockstore.Snapshot
 	return c.node.engine.InstallSnapshot(ctx, snapshot)
 }
 
-// AwaitElected implements catchup.Election.
-func (c catchupAdapter) AwaitElected(ctx context.Context) bool {
-	return c.node.view.Wait(ctx, func(v *replication.View) bool { return v.Role == core.RoleLeader })
+// AwaitLeading implements catchup.Election.
+func (c catchupAdapter) AwaitLeading(ctx context.Context) bool {
+	return c.node.view.Wait(ctx, func(v *replication.View) bool { return v.Leading })
 }
+
+// HoldCampaign implements catchup.Election.
+func (c catchupAdapter) HoldCampaign(on bool) { c.node.loop.HoldCampaign(on) }
 
 // AwaitFollower implements catchup.Election.
 func (c catchupAdapter) AwaitFollower(ctx context.Context) bool {

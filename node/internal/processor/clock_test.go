@@ -37,16 +37,16 @@ func (c *testCluster) clockMetrics(i int) (offset time.Duration, alarms float64)
 	return offset, c.nodes[i].alarms(c.t)
 }
 
-// leadWithWrongClock elects a leader whose clock is off by the given duration. The other nodes are unfit, so they
-// cannot replace it. It returns the result of nextBlockAhead.
+// leadWithWrongClock elects a leader whose clock is off by the given duration. The other nodes refuse to lead, so
+// they cannot replace it. It returns the result of nextBlockAhead.
 func leadWithWrongClock(t *testing.T, by time.Duration, tune func(*Config)) time.Duration {
 	t.Helper()
 	c := newCluster(t, 3, tune)
-	for _, i := range []int{1, 2} {
-		c.cfgs[i].Limits.MinFreeBytes = 1 << 50
-	}
 	c.moveClock(0, by)
 	c.startAll()
+	for _, i := range []int{1, 2} {
+		c.nodes[i].health.RefuseLeadership(t.Context())
+	}
 	c.until("it leads and has all clocks", func() bool {
 		n := c.nodes[0]
 		return n.Leading() && n.peerStatus.Report("node2").ClockMs > 0 && n.peerStatus.Report("node3").ClockMs > 0

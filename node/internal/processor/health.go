@@ -6,9 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
-	"github.com/baton-ha/baton/node/internal/fullnode"
+	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -20,6 +21,8 @@ type healthSource struct{ node *Node }
 func (s healthSource) CheckHealth(now time.Time) []api.Problem {
 	n := s.node
 	f := n.healthSnapshot()
+	_, quorumFull := health.DetectFullQuorum(f.Cluster)
+	n.health.SetQuorumFull(quorumFull)
 	problems := slices.Concat(n.detector.Detect(f, now), n.health.Problems(), n.clocks.Problems(),
 		n.backups.Problems(now), n.engine.UpgradeProblems())
 	// A volume that is mounted late hides the empty directory in which the node has started. That directory contains
@@ -65,8 +68,12 @@ func (s healthSource) CheckHealth(now time.Time) []api.Problem {
 func (n *Node) healthSnapshot() *health.Snapshot {
 	c, s := n.Cluster(), n.Status()
 	v := n.view.Load()
+	leaderHeight, inContact := n.LeaderHeight()
+	if !inContact {
+		leaderHeight = v.LeaderHeight
+	}
 	f := &health.Snapshot{
-		Cluster: &c, Tip: v.Tip.Height, LeaderHeight: v.LeaderHeight, LoopAge: n.raft.LoopAge(),
+		Cluster: &c, Tip: v.Tip.Height, LeaderHeight: leaderHeight, LoopAge: n.raft.LoopAge(),
 		OldestWait: n.submit.OldestWait(), Sync: s.Sync, Syncing: s.Syncing, StepDowns: n.commitTimeouts.Load(),
 		BootstrapBlocker: n.bootstrapBlocker, NoCode: n.fullNode.CheckAppVersion() != nil,
 		Links: map[string]health.Link{},
@@ -100,11 +107,11 @@ func (n *Node) healthSnapshot() *health.Snapshot {
 	return f
 }
 
-// Ready returns nil if this node has caught up and is in contact with a leader. It ignores problems that all nodes may
-// share, such as full disks, because a load balancer would then drop every node although reads still work.
+// Ready returns nil if this node can serve a read and get a transaction to the leader: the leader responds to its
+// requests, and it keeps up with the leader's blocks. It ignores problems that all nodes may share, such as full disks,
+// because a load balancer would then drop every node although reads still work.
 func (n *Node) Ready() error {
 	v := n.view.Load()
-	h := n.finals.Height()
 	problems := n.fullNode.Monitor.Problems()
 	if p, frozen := health.DetectStuckLoop(n.raft.LoopAge(), n.detector.ElectionTimeout); frozen {
 		return errors.New(p.Text)
@@ -119,23 +126,53 @@ func (n *Node) Ready() error {
 	if err := n.checkRecovering(); err != nil {
 		return errors.New(err.Message)
 	}
-	_, leaderLacksCode := health.FindProblem(n.peerStatus.Report(v.Leader).Problems, api.ReasonCodeMissing)
-	unlinked, isUnlinked := health.FindProblem(problems, api.ReasonPeerLink)
-	stuck, isStuck := health.FindProblem(problems, api.ReasonSyncStalled)
-	switch {
-	case v.Leading:
-	case n.genesisCheck.Mismatch(v.Leader) != "":
-		return errors.New(n.genesisCheck.Mismatch(v.Leader))
-	case n.fullNode.CheckAppVersion() != nil && !leaderLacksCode:
-		return n.fullNode.CheckAppVersion()
-	case isUnlinked && !slices.Contains(n.link.Connected(), v.Leader):
-		return errors.New(unlinked.Text)
+	if !v.Leading {
+		if err := n.checkLeader(v); err != nil {
+			return err
+		}
 	}
-	switch {
-	case v.LeaderHeight > h+fullnode.MaxReadyLag:
-		return fmt.Errorf("this node is %d blocks behind the leader", v.LeaderHeight-h)
-	case isStuck && v.LeaderHeight > h && !v.Leading:
-		return errors.New(stuck.Text)
+	if behind := n.fullNode.BlocksBehind(); behind > 0 {
+		return fmt.Errorf("this node is %d blocks behind the leader", behind)
 	}
 	return nil
+}
+
+// checkLeader returns an error if this follower cannot use the leader in v to serve clients. Heartbeats do not prove
+// that it can, because reads and transactions travel over the peer link, which is a separate connection.
+func (n *Node) checkLeader(v *replication.View) error {
+	leader := v.Leader
+	if text := n.genesisCheck.Mismatch(leader); text != "" {
+		return errors.New(text)
+	}
+	if !v.LeaderServes {
+		return fmt.Errorf("the new leader %s is still catching up", leader)
+	}
+	report, responds := n.peerStatus.FreshReport(leader)
+	if !responds || !slices.Contains(n.link.Connected(), leader) {
+		text := "the leader " + leader + " does not respond on its peer port"
+		if failure, _ := n.link.LastDialError(leader); failure != "" {
+			text += " (" + failure + ")"
+		}
+		return errors.New(text)
+	}
+	if n.prober.LargePacketsLost(leader) {
+		return fmt.Errorf("large messages do not reach the leader %s", leader)
+	}
+	if _, leaderLacksCode := health.FindProblem(report.Problems, api.ReasonCodeMissing); leaderLacksCode {
+		return nil // no node can execute the next block, but all of them can serve reads
+	}
+	return n.fullNode.CheckAppVersion()
+}
+
+// LeaderHeight returns the leader's committed height, or false if there is no leader that responds to this node.
+//
+// The heartbeats alone are not enough, because a leader announces no height in them until it has committed a block in
+// its own term. That may be waiting for this very node to catch up.
+func (n *Node) LeaderHeight() (block.Height, bool) {
+	v := n.view.Load()
+	if v.Leading {
+		return v.LeaderHeight, true
+	}
+	report, responds := n.peerStatus.FreshReport(v.Leader)
+	return max(v.LeaderHeight, report.Height), responds
 }

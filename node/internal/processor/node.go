@@ -99,23 +99,12 @@ type Node struct {
 // creates all components. Its errors include blockstore.ErrInUse, *blockstore.CorruptionError,
 // execution.ErrWrongChain, execution.ErrWrongKey, driver.ErrStaleDir and recovery.ErrHalted.
 func New(cfg Config) (*Node, error) {
-	cfg.addSelfToPeers()
-	if err := cfg.Validate(); err != nil {
-		return nil, err
-	}
-	if cfg.Genesis == nil || cfg.ProcessorKey == nil {
-		return nil, errors.New("config must set both Genesis and ProcessorKey")
-	}
-	cfg.applyMachine()
-	files, err := cfg.applyFDLimit()
+	n, err := load(cfg)
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg, log: cfg.Logger, start: time.Now(), workerDone: make(chan struct{})}
-	if n.keys, err = keyring.Open(cfg.KeyRing()); err != nil {
-		return nil, err
-	}
-	if n.storedPeers, err = cfg.PeersFile().Read(); err != nil {
+	files, err := n.cfg.applyFDLimit()
+	if err != nil {
 		return nil, err
 	}
 	if n.fullNode, err = fullnode.Open(&n.cfg.Config, files); err != nil {
@@ -129,6 +118,40 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	return n, nil
+}
+
+// load validates cfg and reads the node's files in meta_dir. It writes nothing, and returns a Node without components.
+func load(cfg Config) (_ *Node, err error) {
+	cfg.addSelfToPeers()
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	if cfg.Genesis == nil || cfg.ProcessorKey == nil {
+		return nil, errors.New("config must set both Genesis and ProcessorKey")
+	}
+	cfg.applyMachine()
+	n := &Node{cfg: cfg, log: cfg.Logger, start: time.Now(), workerDone: make(chan struct{})}
+	if n.keys, err = keyring.Open(cfg.KeyRing()); err != nil {
+		return nil, err
+	}
+	if n.storedPeers, err = cfg.PeersFile().Read(); err != nil {
+		return nil, err
+	}
+	return n, nil
+}
+
+// CheckRestart returns the error with which [New] would refuse cfg on this running node's chain, because of its
+// settings, its keys or its genesis file. It changes nothing.
+func (n *Node) CheckRestart(cfg Config) error {
+	next, err := load(cfg)
+	if err != nil {
+		return err
+	}
+	if err := n.CheckChain(&cfg.Config); err != nil {
+		return err
+	}
+	st := n.finals.State()
+	return next.keys.CheckConfiguredKey(st.Signers(), st.Height())
 }
 
 // Run runs the node until ctx is canceled. It then transfers leadership, closes all components and returns nil.

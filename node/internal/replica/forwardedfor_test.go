@@ -28,7 +28,7 @@ func TestReplicaForwardsClientAddress(t *testing.T) {
 		posts := make(chan http.Header, 2)
 		cfg := w.config("replica")
 		cfg.Upstream = []string{w.serve(func(w http.ResponseWriter, r *http.Request) {
-			if r.Method == http.MethodPost {
+			if r.Method == http.MethodPost && r.ContentLength > int64(len("[]")) { // ignore the probe of the token
 				if posts <- r.Header.Clone(); len(posts) == 2 {
 					w.WriteHeader(http.StatusUnauthorized)
 					_ = json.NewEncoder(w).Encode((&api.Error{Code: api.CodeBadToken, Message: "revoked"}).Body())
@@ -52,6 +52,9 @@ func TestReplicaForwardsClientAddress(t *testing.T) {
 		if _, err := r.Submit(t.Context(), tx); !client.IsCode(err, api.CodeNoLeader) ||
 			!strings.Contains(err.Error(), "this replica's token") {
 			t.Errorf("the processors refuse the replica: %v", err)
+		}
+		if r.Ready() == nil {
+			t.Error("the replica is ready, although the processors refuse its transactions")
 		}
 		if h := <-posts; h.Get("Authorization") != "Bearer of-the-replica" ||
 			h.Get("X-Forwarded-For") != "_token:shop" {

@@ -79,6 +79,9 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []statemachine.ParseResu
 			o.Err = r.verifyKeyUsed(ctx, parsed[i], resp.Record)
 			submit.LogRejection(&r.log, valid[i], o.Err)
 		case got.Err != nil:
+			if client.IsAuthError(got.Err) {
+				r.upstream.submitDenied.Store(true)
+			}
 			o.Err = submitError(got.Err)
 			if client.IsCode(o.Err, api.CodeReceiptGone) { // this replica may keep blocks for longer
 				o.Receipt, o.Err = r.confirmedReceipt(ctx, valid[i], compare)

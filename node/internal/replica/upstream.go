@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -34,6 +36,7 @@ const (
 type clusterView struct {
 	api.Cluster
 	at      time.Time    // when the report was received
+	readyAt time.Time    // when the latest report from a ready processor was received
 	highest block.Height // the highest final height of any member
 	// prunedBelow is the highest base of any member. All members store the blocks from this height on.
 	prunedBelow block.Height
@@ -50,6 +53,9 @@ type upstream struct {
 	latest  pubsub.Value[clusterView]
 	refusal atomic.Pointer[api.Error] // why this replica's token was refused; cleared by the next view
 	failure atomic.Pointer[error]     // why the latest connection to a processor failed; cleared by the next view
+
+	// submitDenied is set while the processors refuse transactions because this replica lacks a suitable token.
+	submitDenied atomic.Bool
 
 	leaderSeenAt time.Time // when a view last showed a leader; only watchProcessors uses it
 }
@@ -134,14 +140,16 @@ func (r *Replica) watchProcessors(ctx context.Context) {
 }
 
 // watchProcessor streams events from the processor at url. It returns when the processor sends no cluster status for
-// viewTimeout, or reports no leader twice in a row. The result is false if the processor never reported a leader or
+// viewTimeout, or reports twice in a row that it is not ready. The result is false if the processor was never ready or
 // the stream failed.
 func (r *Replica) watchProcessor(ctx context.Context, url string) (useful bool) {
+	var probes sync.WaitGroup
+	defer probes.Wait()
 	streaming, cancel := context.WithCancel(ctx)
 	defer cancel()
 	patience := time.AfterFunc(viewTimeout, cancel)
 	defer patience.Stop()
-	hadLeader := true
+	wasReady := true
 	var preferredAt time.Time
 	for e, err := range r.upstream.clients[url].ClusterEvents(streaming) {
 		if refusal, _ := errors.AsType[*api.Error](err); client.IsAuthError(err) {
@@ -162,27 +170,42 @@ func (r *Replica) watchProcessor(ctx context.Context, url string) (useful bool) 
 		if e.Cluster == nil {
 			continue
 		}
-		hasLeader := e.Cluster.Leader != ""
-		if !hasLeader && !hadLeader {
+		if e.Cluster.Leader != "" {
+			r.upstream.leaderSeenAt = time.Now()
+		}
+		ready := e.Cluster.Ready
+		if !ready && !wasReady {
 			// An election takes less time than the interval between two views, so this processor is probably
-			// partitioned.
+			// partitioned, or behind.
 			break
 		}
-		hadLeader = hasLeader
-		if hasLeader {
+		wasReady = ready
+		if ready {
 			patience.Reset(viewTimeout)
-			r.upstream.leaderSeenAt = time.Now()
 			useful = true
 		}
-		if hasLeader && time.Since(preferredAt) >= preferInterval {
+		if ready && time.Since(preferredAt) >= preferInterval {
 			// Send transactions to the watched processor, because we receive failure events only from it. The API
 			// client may have switched away after one slow response. A dead processor sends no views, so it is never
 			// preferred again.
 			r.upstream.txs.Prefer(url)
+			if r.upstream.submitDenied.Load() || r.cfg.Token != "" && preferredAt.IsZero() {
+				// A busy processor may take longer than viewTimeout to respond, so the events must not wait.
+				probes.Go(func() { r.upstream.probeSubmit(streaming, url) })
+			}
 			preferredAt = time.Now()
 		}
 	}
 	return useful
+}
+
+// probeSubmit updates submitDenied by posting an empty batch to the processor at url. A token that may watch the
+// cluster does not necessarily have the submit scope, and a replica that is not ready gets no transactions to try.
+func (u *upstream) probeSubmit(ctx context.Context, url string) {
+	status := post(ctx, u.http, strings.TrimSuffix(url, "/")+"/v1/transactions", []byte("[]"))
+	if status != 0 && status < http.StatusInternalServerError {
+		u.submitDenied.Store(status == http.StatusUnauthorized || status == http.StatusForbidden)
+	}
 }
 
 // handleEvent handles an event from a processor. Block events only raise the target height: the replica publishes its
@@ -193,6 +216,9 @@ func (r *Replica) handleEvent(e api.Event) {
 		r.follower.raiseTargetHeight(e.Block.Height)
 	case e.Cluster != nil:
 		v := &clusterView{Cluster: *e.Cluster, at: time.Now(), highest: e.Cluster.Height}
+		if v.readyAt = r.upstream.view().readyAt; v.Ready {
+			v.readyAt = v.at
+		}
 		// Prefer the leader for reads only when it changes. A dead leader stays in the views for a while, and we must
 		// not keep switching back to it.
 		newLeader := v.Leader != r.upstream.view().Leader

@@ -257,7 +257,7 @@ func (s *Server) routes(scrape http.Handler) []route {
 		name: "getHealth", summary: "Returns 200 if the process is serving requests.", response: api.Health{},
 	}, {
 		method: get, path: pathReady, handle: s.getReady, open: true,
-		name: "getReady", summary: "Returns 200 if the node is caught up and has a leader.", response: api.Health{},
+		name: "getReady", summary: "Returns 200 if the node can serve reads and transactions.", response: api.Health{},
 	}, {
 		method: get, path: pathLeader, handle: s.getLeader, open: true,
 		name: "getLeader", summary: "Returns 200 only if this node is the leader.", response: api.Leader{},

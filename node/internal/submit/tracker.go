@@ -43,7 +43,7 @@ type Config struct {
 	Events   *pubsub.Topic[api.Event]        // receives an event for each failed transaction
 	Executor *statemachine.Executor
 	Election interface{ Status() core.Status } // implemented by *driver.Node
-	Health   interface{ NoSpace() bool }       // implemented by *cluster.Health
+	Health   interface{ ReadOnly() bool }      // implemented by *cluster.Health
 	// Network is implemented by *cluster.LatencyMonitor. If it is nil, forwarding is not paced.
 	Network interface{ PipelineIntervalTo(id string) time.Duration }
 	Peers   Peers

@@ -260,7 +260,7 @@ func (*trackerFixture) Status() core.Status {
 	return core.Status{Cfg: core.Configuration{Members: members}}
 }
 
-func (*trackerFixture) NoSpace() bool                                      { return false }
+func (*trackerFixture) ReadOnly() bool                                     { return false }
 func (*trackerFixture) ClientError(_ *statemachine.State, err error) error { return err }
 
 // pool adapts the fixture to the Pool interface. It is a separate type because the embedded Tracker also has a Lead

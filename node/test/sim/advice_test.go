@@ -206,7 +206,7 @@ func networkCases() []adviceCase {
 		{
 			api.ReasonSlow, `set "lead": "last"`,
 			[]extent{oneNode},
-			firewall(func(r *simulated.Route) { r.Delay = 60 * time.Millisecond }),
+			firewall(func(r *simulated.Route) { r.Jitter = 200 * time.Millisecond }),
 			restartWith(func(m *machine) { m.config.LeadLast = true }),
 		},
 		{
@@ -346,8 +346,19 @@ func (p *testCluster) installNondeterminism() {
 	p.await("all are ready", p.settled())
 }
 
+// fixNondeterminism rolls out a corrected handler. It starts with any node that has diverged, because that node does
+// not count as a spare voter until its restart, and `check --stop` names it as the obstacle.
 func fixNondeterminism(p *testCluster, on []*machine) {
-	restartWith(func(m *machine) { m.setMessage("whoami", "nobody") })(p, on)
+	var diverged, others []*machine
+	for _, m := range on {
+		view := m.node().Cluster()
+		if self, _ := health.FindMember(&view, m.id); self.Diverged {
+			diverged = append(diverged, m)
+		} else {
+			others = append(others, m)
+		}
+	}
+	restartWith(func(m *machine) { m.setMessage("whoami", "nobody") })(p, append(diverged, others...))
 }
 
 // setMessage replaces the machine's application with a variant that has one extra message type, which writes value to
@@ -487,7 +498,7 @@ func TestEveryAdviceIsFollowed(t *testing.T) {
 		// These faults need more than this simulator provides, so the tests of the commands and the modules cover them.
 		api.ReasonLargePackets, api.ReasonClusterMismatch, api.ReasonCorrupt, api.ReasonHandler, api.ReasonScheduled,
 		api.ReasonCrashed, api.ReasonKilled, api.ReasonQuery, api.ReasonIndex, api.ReasonWebhook, api.ReasonCertificate,
-		api.ReasonBackup,
+		api.ReasonBackup, api.ReasonCannotRestart,
 		// The lab scenario "replicas" follows this advice.
 		api.ReasonForked,
 		// The upgrade tests in node/apptest follow this advice.

@@ -56,6 +56,7 @@ type cluster struct {
 	replicas  []*machine
 	retired   []*machine // processors that were replaced by other machines
 	intruder  intruder
+	probes    probeLog
 	calendar  calendar
 	archive   blockArchive  // empty unless Plan.Retention is set
 	nodeKeys  int           // number of node keys that operators have generated

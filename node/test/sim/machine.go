@@ -37,10 +37,12 @@ type machine struct {
 	startedIn atomic.Pointer[checker.History]
 	// otherHistory is set while the machine's data directory contains blocks that the cluster lacks.
 	otherHistory atomic.Bool
-	snapshots    []snapshot    // oldest first
-	backups      []machineCopy // oldest first
-	stolen       bool          // belongs to the attacker, so its node may exit with any error
-	blocks       blockChecker
+	// diverges and slowExecution are the faults of [process.diverge] and [slowApp]. They require Plan.Diverges.
+	diverges, slowExecution atomic.Bool
+	snapshots               []snapshot    // oldest first
+	backups                 []machineCopy // oldest first
+	stolen                  bool          // belongs to the attacker, so its node may exit with any error
+	blocks                  blockChecker
 
 	mu       sync.Mutex
 	apps     []chain.App // application versions in its binary, latest first
@@ -63,6 +65,7 @@ type server interface {
 	Latest(ctx context.Context) block.Height
 	State() *statemachine.State
 	ConsistentState(ctx context.Context) (*statemachine.State, error)
+	Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 	Status() api.Status
 	FinalChain() *execution.FinalChain
 }

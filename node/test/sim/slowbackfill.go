@@ -21,6 +21,8 @@ const (
 	// execute each block.
 	slowCheckpointBlocks = 5
 	slowReplay           = 200 * time.Millisecond
+	// stalledReplay is how long a machine with slowExecution needs for each block that is already final elsewhere.
+	stalledReplay = time.Second
 	// The backfill fetches at most slowBatch blocks per slowDelay.
 	slowBatch = 2
 	slowDelay = 2 * time.Second
@@ -38,20 +40,24 @@ type slowApp struct {
 func (p *process) wrapApps() []chain.App {
 	apps := slices.Clone(p.apps)
 	for i := range apps {
-		if a := apps[i]; a.Name == appName && !p.m.c.plan.Dated && p.m.c.plan.SlowBackfill {
+		plan := p.m.c.plan
+		if a := apps[i]; a.Name == appName && !plan.Dated && (plan.SlowBackfill || plan.Diverges) {
 			apps[i] = withHook(a, (&slowApp{p: p}).admit)
 		}
 	}
 	return apps
 }
 
-// admit is the admission check that causes the delay.
-func (a *slowApp) admit(ctx *chain.Context, _ chain.TxInfo) error {
+// admit is the admission check that causes the delay. An application has only one, so it also calls [process.diverge].
+func (a *slowApp) admit(ctx *chain.Context, tx chain.TxInfo) error {
 	c, h := a.p.m.c, uint64(ctx.Height())
 	if c.slowBackfill.Load() && h+slowCheckpointBlocks < c.highest.Load() && a.delayed.Swap(h) != h {
 		wait.Sleep(a.p.ctx, slowReplay)
 	}
-	return nil
+	if a.p.m.slowExecution.Load() && h <= c.highest.Load() && a.delayed.Swap(h) != h {
+		wait.Sleep(a.p.ctx, stalledReplay)
+	}
+	return a.p.diverge(ctx, tx)
 }
 
 var errSlowBackfill = errors.New("batch is too large for a slow backfill")

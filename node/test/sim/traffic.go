@@ -65,7 +65,7 @@ func (c *cluster) stopLoad() {
 
 // checkTraffic checks the responses that all clients received against the chain.
 func (c *cluster) checkTraffic(chain *checker.Chain, r *Report) (all []*checker.Verdict) {
-	var ops []load.Op
+	ops := c.probes.all()
 	var violations []string
 	for _, t := range c.traffic[:slices.Index(c.traffic, c.load)+1] {
 		binding := t.history.BindingOps(t.Ops(), chain)

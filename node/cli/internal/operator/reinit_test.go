@@ -33,6 +33,7 @@ func TestReinitKeepsAQuorumOfCopies(t *testing.T) {
 		Leader: "a", ConfigVersion: 1, Quorum: 2, Height: 100,
 		Members: []api.ClusterMember{member("a", 1), member("b", 50), {ID: "c", Voter: true, ReportAgeMs: -1}},
 	}
+	c.Members[0].Acknowledging = []string{"a", "b"}
 	local := localHistory{id: "c", stored: api.StoredHistory{Base: 1}, height: 90}
 	if _, err := local.checkReinit(c, false); !errors.Is(err, health.ErrTooFewCopies) {
 		t.Errorf("got %v, want %v", err, health.ErrTooFewCopies)

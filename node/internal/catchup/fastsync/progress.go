@@ -25,6 +25,8 @@ type Progress struct {
 	// they can be estimated.
 	BytesPerSecond float64
 	Remaining      time.Duration
+	// AdvancedAt is approximately when the transfer last verified a node, or zero if it has not verified any.
+	AdvancedAt time.Time
 	// Running is true during a transfer.
 	Running bool
 }

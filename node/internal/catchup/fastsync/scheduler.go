@@ -74,6 +74,7 @@ type scheduler struct {
 	busy         []*subtreeTask // tasks with at least one running attempt
 	changed      chan struct{}
 	sources      []*source
+	advanced     bool      // a node was verified since the last call of reportAdvance
 	lastProgress time.Time // when data was last received, plus the time spent on local reads since then
 	peak         int       // peak length of pending, for tests
 	localReads   int       // number of running local store lookups, which may be slow
@@ -150,6 +151,19 @@ func (s *scheduler) resetStallTimer() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastProgress = time.Now()
+	s.advanced = true
+}
+
+// reportAdvance sets [Progress.AdvancedAt] if a node was verified since the last call, or is being verified in the
+// local store.
+func (s *scheduler) reportAdvance() {
+	s.mu.Lock()
+	advanced := s.advanced || s.localReads > 0
+	s.advanced = false
+	s.mu.Unlock()
+	if advanced {
+		s.c.progress.update(func(p *Progress) { p.AdvancedAt = time.Now() })
+	}
 }
 
 // closeResponse closes a response and adds it to the transfer's progress. nodes is the number of nodes that were

@@ -98,6 +98,7 @@ func (c *Client) fetchState(ctx context.Context, t *blockstore.SnapshotWriter, o
 				}
 			}
 		}
+		r.reportAdvance()
 		if over, err := r.result(time.Now()); over {
 			return err
 		}
@@ -169,6 +170,7 @@ func (s *scheduler) runAttempt(a *attempt) error {
 func (s *scheduler) onSubtreeStored(task *subtreeTask, id merkle.NodeID, linked bool) error {
 	s.c.progress.update(func(p *Progress) {
 		p.Chunks++
+		p.AdvancedAt = time.Now()
 		p.Done += task.weight
 		if linked {
 			p.Linked += task.weight

@@ -148,6 +148,13 @@ func (c *Chain) PauseFetch(now core.Instant, on bool) {
 	}
 }
 
+// HoldCampaign tells the chain whether a snapshot download is making progress. While it is, this node does not
+// campaign, and steps down if it has won an election but still lacks blocks. A winner cannot install a snapshot, so it
+// would have to execute every block that it has missed, and nobody would be served in the meantime (R11).
+//
+// The driver must release the hold when the download stalls, because this node may be the only one that can be elected.
+func (c *Chain) HoldCampaign(on bool) { c.campaignHeld = on }
+
 // isAwaitingSnapshot reports whether this node can wait for a snapshot instead of fetching blocks. That is the case
 // while the driver is downloading a snapshot and the leader is making progress without this node.
 func (c *Chain) isAwaitingSnapshot() bool {

@@ -72,14 +72,14 @@ func (c *Chain) sendBlocksToAll() {
 	}
 }
 
-// sendBlocks sends a follower its next blocks, with at most [sendWindow] of them unacknowledged, and returns the number
-// of bytes sent. It sends only blocks that are in memory, because a [Chain] must not wait for the disk. The follower
-// has to fetch older blocks itself.
+// sendBlocks sends a follower its next blocks, until [maxInflightBytes] are unacknowledged, and returns the number of
+// bytes sent. It sends only blocks that are in memory, because a [Chain] must not wait for the disk. The follower has
+// to fetch older blocks itself.
 func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) (size int) {
 	if !p.synced || p.noCode {
 		return 0 // the follower has not adopted this chain yet, or cannot execute its next block
 	}
-	for p.next <= c.tip.Height && p.next <= p.match.Height+sendWindow && size < sendWindowLen {
+	for p.next <= c.tip.Height && !p.inflight.isFull() {
 		b, ok := c.BlockAt(p.next)
 		if !ok {
 			break
@@ -95,6 +95,7 @@ func (c *Chain) sendBlocks(id core.NodeID, p *followerProgress) (size int) {
 			m.Unsigned = 1
 		}
 		c.send(id, m)
+		p.inflight.add(b)
 		p.next++
 	}
 	return size
@@ -165,6 +166,7 @@ func (c *Chain) stepAck(m Message) {
 	}
 	if !p.synced || m.Ref.Height > p.match.Height {
 		p.match = m.Ref
+		p.inflight.freeUpTo(m.Ref.Height)
 		p.synced = true
 		p.at = c.now
 		p.resentFor = 0
@@ -188,6 +190,7 @@ func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 		return
 	}
 	p.next = p.match.Height + 1
+	p.inflight = inflights{}
 	size := c.sendBlocks(id, p)
 	p.resentAt = c.now
 	p.resentFor = TransferTime(size)
@@ -216,6 +219,7 @@ func (c *Chain) resend(id core.NodeID, p *followerProgress) {
 // by having a new leader commit an entry of its own term first. Here, updating the synced term has the same effect, so
 // a new leader can commit inherited blocks without appending a block.
 func (c *Chain) maybeCommit() {
+	defer c.updateLags()
 	h, ok := c.quorumAckedHeight()
 	if !ok {
 		return
@@ -432,6 +436,9 @@ func (c *Chain) withBackoff(d time.Duration) time.Duration {
 	return d
 }
 
+// commitTimeouts is how long a leader waits for a commit before it steps down, in election timeouts.
+const commitTimeouts = 4
+
 // ReasonCommitTimeout is the reason that a leader gives for stepping down when a majority has not acknowledged its
 // blocks in time.
 const ReasonCommitTimeout = "no commit in time"
@@ -442,7 +449,7 @@ const ReasonCommitTimeout = "no commit in time"
 // The election timeout does not catch such a stall. Heartbeats travel separately from blocks and do not wait for the
 // disk, so a leader that cannot commit anything would still keep its followers from campaigning (R19).
 func (c *Chain) tickLeader() {
-	limit := c.withBackoff(4 * c.opt.MinElection)
+	limit := c.withBackoff(commitTimeouts * c.opt.MinElection)
 	stuck := ""
 	// Extend the timeout by the time that the oldest uncommitted block needs on a slow link.
 	var transfer time.Duration

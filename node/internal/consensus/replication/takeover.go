@@ -234,6 +234,7 @@ func (c *Chain) countVotesExcluding(ignored map[Ref]bool, tip Ref) int {
 const (
 	reasonNotReproducible = "cannot reproduce a block of the most up-to-date chain"
 	reasonPruned          = "this node needs a snapshot because the other nodes have pruned the blocks that it lacks"
+	reasonDownloading     = "this node is far behind, and finishes its fast sync first"
 )
 
 // abortTakeover makes an election winner step down because it cannot adopt the chain that it needs, so that another

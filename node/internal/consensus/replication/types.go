@@ -270,6 +270,8 @@ type View struct {
 	// Leading means that this node is the leader and has completed its takeover: it has adopted the most up-to-date
 	// chain of its voters, and can propose blocks.
 	Leading bool
+	// LeaderServes means that the leader, which may be another node, has completed its takeover.
+	LeaderServes bool
 	// TakeoverAcked means that this node is the leader, and that a majority has adopted its chain. See
 	// [Chain.TakeoverAcked].
 	TakeoverAcked bool

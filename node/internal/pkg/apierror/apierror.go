@@ -76,12 +76,12 @@ func Overloaded(after time.Duration) *api.Error {
 	}
 }
 
-// NoSpace returns the 507 error used while no node that could lead has disk space for new blocks. The transaction was
+// NoSpace returns the 507 error used while too few voters have disk space for new blocks. The transaction was
 // never proposed, and reads still work. after sets Retry-After, and defaults to one second if it is 0.
 func NoSpace(after time.Duration) *api.Error {
 	return &api.Error{
 		Status: http.StatusInsufficientStorage, Code: api.CodeNoSpace,
-		Message:    "no node has room for new blocks, so the cluster is read-only: free disk space on the nodes",
+		Message:    "too few nodes have room for new blocks, so the cluster is read-only: free disk space on the nodes",
 		RetryAfter: orDefault(after),
 	}
 }

@@ -200,8 +200,8 @@ func (s *sim) resumeLimit(q []*node) time.Duration {
 	}
 	for _, n := range q {
 		if n.refusedIn == n.Durable().Term && n.refused > n.disk.commit.Ref.Height {
-			// The node still refuses a block, which the others may be unable to commit without it. The leader's watchdog
-			// must then end the term, possibly after a back-off.
+			// The node still refuses a block, which the others may be unable to commit without it. The leader's
+			// watchdog must then end the term, possibly after a back-off.
 			s.reached("refused before the heal")
 			return 4 * limit
 		}
