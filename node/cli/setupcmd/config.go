@@ -27,7 +27,8 @@ func newConfigCheckCmd(p *cmdutil.Program) *cobra.Command {
 		Long: "check validates a node's config as `baton run` would, including environment variables, without\n" +
 			"starting the node. It reads the config, the genesis file and the key files, checks their\n" +
 			"permissions, and verifies that they match each other and the application in this binary. An\n" +
-			"expired certificate is an error, and so is a host name that resolves only to a loopback address.\n\n" +
+			"expired certificate is an error, and so is a host name that resolves only to a loopback address.\n" +
+			"The binary must contain the application version of the node's chain, unless the node is an observer.\n\n" +
 			"Like each start of the service, check makes the service user the owner of the key files. It then\n" +
 			"tests access to all files and directories as that user. If the systemd unit's sandbox blocks a\n" +
 			"path or a port, it prints a drop-in that allows it.\n\n" +

@@ -37,6 +37,9 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 	if err != nil {
 		return nil, fmt.Errorf("genesis %s: %w", files.Config.Paths().Genesis, err)
 	}
+	if err := n.Binary.checkCompatible(ctx, files); err != nil {
+		return nil, err
+	}
 	// Reject an expired certificate here. The node itself would still start, because it can vote without the API.
 	if files.TLS != nil {
 		if err := settings.ValidityOf(files.TLS).Check(time.Now()); err != nil {
@@ -63,14 +66,18 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 	}, nil
 }
 
-// CheckRestart returns an error if id is the local node, and its files or addresses would keep it from starting. It
-// returns nil for any other node.
+// CheckRestart returns an error if id is the local node, and its files, its addresses or this binary would keep it
+// from starting. It returns nil for any other node.
 func (n *Node) CheckRestart(ctx context.Context, id string) error {
 	cfg, err := n.Binary.Load(n.ConfigFile)
 	if err != nil || cfg.ID != id {
 		return err
 	}
-	if _, err = n.Binary.OpenLoadedNode(n.ConfigFile, cfg); err == nil {
+	files, err := n.Binary.OpenLoadedNode(n.ConfigFile, cfg)
+	if err == nil {
+		err = n.Binary.checkCompatible(ctx, files)
+	}
+	if err == nil {
 		_, err = host.CheckAccess(ctx, n.ConfigFile, cfg, "")
 	}
 	if err != nil {

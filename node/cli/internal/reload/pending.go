@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
 )
 
 // restartTracker tracks changes on disk that take effect only after a restart.
@@ -35,14 +36,14 @@ func (r *Reloader) recordReload(unapplied []string, values map[string]string) {
 	})
 }
 
-// ReportPendingRestart tells n which changes to its config file and its executable need a restart. It applies nothing,
-// and is cheap enough to call every second. Only [Reloader.Apply] notices a replaced key file, because decryption is
-// slow.
+// ReportPendingRestart tells n which changes to its config file and its executable need a restart, and whether a
+// restart would fail. It applies nothing, and is cheap enough to call every second. Only [Reloader.Apply] lists a
+// replaced key file among the changes.
 func (r *Reloader) ReportPendingRestart(n Node) {
 	p := &r.pending
 	if info, err := os.Stat(r.file); err == nil && !isFileUnchanged(p.config, info) {
 		p.config = info
-		if c, err := r.binary.Load(r.file); err == nil { // ignore an invalid file: a restart would not apply it either
+		if c, err := r.binary.Load(r.file); err == nil { // reportRestartError reports an invalid file
 			r.followPeers(c)
 			p.values = c.Values()
 		}
@@ -54,10 +55,11 @@ func (r *Reloader) ReportPendingRestart(n Node) {
 		}
 	}
 	if info, err := os.Stat(p.executable); err == nil && p.program != nil && !isFileUnchanged(p.program, info) {
-		changes = append(changes, "program")
+		changes = append(changes, api.PendingProgram)
 	}
 	slices.Sort(changes)
 	n.SetPendingRestart(slices.Compact(changes))
+	r.reportRestartError(n)
 }
 
 // followPeers treats election.expect and election.max_voters in next as applied if they have merely followed the length

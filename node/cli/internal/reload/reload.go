@@ -16,17 +16,20 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/cli/internal/host"
 	"github.com/baton-ha/baton/node/cli/internal/operator"
+	"github.com/baton-ha/baton/node/internal/fullnode"
 	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Node contains the setters that *processor.Node and *replica.Replica both support while running.
+// Node contains the methods that *processor.Node and *replica.Replica both support while running.
 type Node interface {
 	SetRateLimit(perSecond, burst int)
 	SetTokens(tokens settings.Tokens)
 	SetCertificate(cert tls.Certificate) error
 	SetPendingRestart(changes []string)
+	SetRestartError(err error)
+	CheckChain(next *fullnode.Config) error
 }
 
 // Log controls the log level of the node process. It is implemented by processLog in node/cli/runcmd.
@@ -47,6 +50,7 @@ type Reloader struct {
 	election config.Election
 
 	pending restartTracker
+	checked checkedFiles
 }
 
 // New returns a Reloader for a node that was started with files, loaded from the config file at path.

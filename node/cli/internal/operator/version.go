@@ -1,0 +1,70 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/processor"
+	"github.com/baton-ha/baton/node/internal/transport/admin"
+)
+
+// checkCompatible returns an error if this binary cannot read the format of the node's data directory, or lacks the
+// application version that its chain runs. An observer may lack that version: it is a node without a vote whose binary
+// contains only versions that the chain has not reached yet (PROTOCOL U4).
+func (b *Binary) checkCompatible(ctx context.Context, files *config.Node) error {
+	ex, err := statemachine.New(files.Genesis, b.Apps...)
+	if err != nil {
+		return err
+	}
+	versions, voter, err := readChainVersions(ctx, files.Config.Paths().DataDir)
+	if errors.Is(err, blockstore.ErrFormat) {
+		return err
+	}
+	if len(versions) == 0 {
+		return nil // the directory is empty, or has a problem that the node or `block verify` reports
+	}
+	current := versions[len(versions)-1]
+	observes := !voter && !slices.ContainsFunc(versions, ex.HasCode)
+	if ex.HasCode(current) || observes {
+		return nil
+	}
+	return fmt.Errorf("the chain runs version %s, but this binary contains only %s: "+
+		"install a binary that contains %[1]s", current, strings.Join(ex.CodeVersions(), ", "))
+}
+
+// readChainVersions returns the application versions that the chain in dataDir has run, oldest first, and whether its
+// node is a voter. The node may be running or stopped. There are no versions if the node has no state yet.
+func readChainVersions(ctx context.Context, dataDir string) (versions []string, voter bool, _ error) {
+	r, err := blockstore.OpenReader(nil, dataDir)
+	if errors.Is(err, blockstore.ErrInUse) {
+		s, err := admin.Status(ctx, dataDir)
+		if err != nil {
+			return nil, false, err
+		}
+		voter = slices.ContainsFunc(s.Members, func(m api.Member) bool { return m.ID == s.ID && m.Voter })
+		return append(s.PastVersions, s.ChainVersion), voter, nil
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	defer r.Close() //nolint:errcheck // only read from
+	cp, ok := r.Checkpoint()
+	if !ok {
+		return nil, false, nil
+	}
+	st, err := statemachine.LoadState(r, cp.Root, cp.RootNode, cp.Height, cp.Hash, 0)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, v := range st.Versions() {
+		versions = append(versions, v.Version)
+	}
+	return versions, processor.WasVoter(r.Election()), nil
+}
