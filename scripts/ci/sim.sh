@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the simulators for `make sim`, and continues after a failure. It reads these variables:
 #
-#	SIMS      the simulators to run (default: election protocol nodes operator attacker dated)
+#	SIMS      the simulators to run (default: election protocol nodes operator attacker dated promises)
 #	SEEDS     the seeds, as FROM-TO (default: derived from DATE, so that each day tests new seeds)
 #	DATE      the day whose seeds to run (default: today in UTC); the seeds of 20261230 start at 20261230000001
 #	COUNT     the number of that day's seeds to run (default: depends on the simulator)
@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 go=${GO:-go}
 day=${DATE:-$(date -u +%Y%m%d)}
-all='election protocol nodes operator attacker dated'
+all='election protocol nodes operator attacker dated promises'
 
 # simulate DEFAULT_COUNT ARGUMENT... runs `go test` with the selected seeds.
 simulate() {
@@ -36,7 +36,7 @@ for sim in ${SIMS:-$all}; do
 	election) simulate 30000 ./raftify/raftifytest -run '^TestSeeds$' ;;
 	protocol) simulate 10000 ./node/test/sim/protocol -run '^TestSimulation$' ;;
 	nodes) simulate_nodes 300 -run '^Test(SameCourse|Simulation)$' -for 35s ;;
-	operator | attacker | dated) simulate_nodes 100 -run '^TestSimulation$' "-$sim" ;;
+	operator | attacker | dated | promises) simulate_nodes 100 -run '^TestSimulation$' "-$sim" ;;
 	*) echo "sim: unknown simulator $sim: want one of $all" >&2 && false ;;
 	esac || failed+=" $sim"
 done

@@ -17,6 +17,7 @@ type Plan struct {
 	Bridge   bool          // there is an external chain, and the replicas operate the bridge
 	Attacker bool          // the operator keeps backups, and an attacker copies revoked nodes' files
 	Dated    bool          // the application's results depend on the date
+	Diverges bool          // single machines can be made to compute wrong results, or to execute slowly
 	Distance time.Duration // network delay between machines, from one rack to several sites
 	Drift    int64         // maximum clock drift, in parts per million
 	Away     time.Duration // maximum downtime of a node

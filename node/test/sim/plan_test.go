@@ -35,7 +35,7 @@ func TestRandomPlan(t *testing.T) {
 			t.Errorf("seed %d has two plans", seed)
 		}
 		for _, f := range slices.Concat(p.Faults, RandomOperatorPlan(seed).Faults, RandomAppPlan(seed, 0, 0).Faults,
-			RandomAttackerPlan(seed).Faults, RandomDatedPlan(seed).Faults) {
+			RandomAttackerPlan(seed).Faults, RandomDatedPlan(seed).Faults, RandomPromisePlan(seed).Faults) {
 			kinds[f.Kind] = true
 		}
 	}

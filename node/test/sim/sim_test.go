@@ -31,6 +31,7 @@ var (
 	operator = flag.Bool("operator", false, "simulate manual operations such as recoveries (RandomOperatorPlan)")
 	theft    = flag.Bool("attacker", false, "simulate an attacker who has stolen revoked node keys (RandomAttackerPlan)")
 	dated    = flag.Bool("dated", false, "simulate an application that depends on the date (RandomDatedPlan)")
+	promises = flag.Bool("promises", false, "rely on check --stop and /readyz under lasting faults (RandomPromisePlan)")
 	one      = flag.Uint64("seed", 0, "run only this seed, in this process")
 )
 
@@ -57,7 +58,7 @@ func TestSimulation(t *testing.T) {
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for seed := next.Add(1); seed <= to; seed = next.Add(1) {
-				r := run{seed: seed, rules: *rules, only: *only, operator: *operator, attacker: *theft, dated: *dated}
+				r := runFromFlags(seed)
 				text, failed := r.output(t.Context())
 				covered.add(text)
 				if failed == "" {
@@ -72,7 +73,7 @@ func TestSimulation(t *testing.T) {
 		})
 	}
 	workers.Wait()
-	if count := to - from + 1; count >= coverageSeeds && *rules == "" && *only == "" && !*theft && !*dated {
+	if count := to - from + 1; count >= coverageSeeds && *rules == "" && *only == "" && !*theft && !*dated && !*promises {
 		for _, event := range covered.missing(*operator) {
 			t.Errorf("%d seeds never reached %q", count, event)
 		}
@@ -87,6 +88,14 @@ type run struct {
 	operator bool
 	attacker bool
 	dated    bool
+	promises bool
+}
+
+// runFromFlags returns the run of a seed that the command line selects.
+func runFromFlags(seed uint64) run {
+	return run{
+		seed: seed, rules: *rules, only: *only, operator: *operator, attacker: *theft, dated: *dated, promises: *promises,
+	}
 }
 
 // plan returns the plan of the run.
@@ -107,6 +116,9 @@ func (r run) plan() *Plan {
 	if r.dated {
 		plan = RandomDatedPlan(r.seed)
 	}
+	if r.promises {
+		plan = RandomPromisePlan(r.seed)
+	}
 	plan.keep(r.only)
 	return plan
 }
@@ -125,6 +137,9 @@ func (r run) String() string {
 	}
 	if r.dated {
 		flags += " -dated"
+	}
+	if r.promises {
+		flags += " -promises"
 	}
 	if r.rules != "" {
 		flags += " -break " + r.rules
@@ -148,7 +163,8 @@ func (r run) output(ctx context.Context) (text, failed string) {
 	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSimulation$", "-test.timeout=0",
 		fmt.Sprintf("-seed=%d", r.seed), fmt.Sprintf("-for=%v", *virtual),
 		fmt.Sprintf("-log=%t", *verbose), "-break="+r.rules, "-only="+r.only, fmt.Sprintf("-operator=%t", r.operator),
-		fmt.Sprintf("-attacker=%t", r.attacker), fmt.Sprintf("-dated=%t", r.dated))
+		fmt.Sprintf("-attacker=%t", r.attacker), fmt.Sprintf("-dated=%t", r.dated),
+		fmt.Sprintf("-promises=%t", r.promises))
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }, 10*time.Second
 	// As far as possible, only the seed should determine the goroutine schedule. See node/test/sim/virtual.
 	cmd.Env = append(os.Environ(), fmt.Sprintf("BATON_SEED=%d", r.seed), "GOMAXPROCS=1", gcSetting, "GOMEMLIMIT=3GiB",
@@ -237,7 +253,7 @@ func runSeed(t *testing.T, seed uint64) {
 		if *verbose {
 			log = os.Stderr
 		}
-		plan := run{seed: seed, rules: *rules, only: *only, operator: *operator, attacker: *theft, dated: *dated}.plan()
+		plan := runFromFlags(seed).plan()
 		o := Options{Seed: seed, Plan: plan, Log: log}
 		if withIndex {
 			o.Index = sqliteIndex("sqlite:" + directory + "/index.sqlite")

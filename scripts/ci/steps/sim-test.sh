@@ -9,3 +9,4 @@ gotest -timeout 60m ./node/test/sim -seeds 1-40
 gotest -timeout 60m -run '^TestSimulation$' ./node/test/sim -operator -seeds 1-40
 gotest -timeout 60m -run '^TestSimulation$' ./node/test/sim -attacker -seeds 1-20
 gotest -timeout 60m -run '^TestSimulation$' ./node/test/sim -dated -seeds 1-20
+gotest -timeout 60m -run '^TestSimulation$' ./node/test/sim -promises -seeds 1-20
