@@ -20,7 +20,8 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// takeoverTimeout is how long a request waits for this node to finish its takeover after winning an election.
+// takeoverTimeout is how long a request waits for this node to finish its takeover after winning an election, or to
+// learn of the new leader after a transfer.
 const takeoverTimeout = 2 * time.Second
 
 // Election is the part of driver.Node that a Membership needs.
@@ -354,7 +355,7 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 	case v.Leader == to:
 		return nil
 	case !v.Leading:
-		return forwardError(v.Leader, m.cfg.Client.TransferLeadership(ctx, v.Leader, to))
+		return m.forwardTransfer(ctx, v, to)
 	}
 	err := m.cfg.Election.Transfer(ctx, core.NodeID(to))
 	switch {
@@ -370,6 +371,18 @@ func (m *Membership) TransferLeadership(ctx context.Context, to string) error {
 		return unavailableError(err.Error())
 	}
 	return err
+}
+
+// forwardTransfer asks the leader in view v to transfer leadership. The old leader may hear from its successor before
+// this node does, so forwardTransfer then waits briefly until this node can name the new leader too.
+func (m *Membership) forwardTransfer(ctx context.Context, v *replication.View, to string) error {
+	if err := m.cfg.Client.TransferLeadership(ctx, v.Leader, to); err != nil {
+		return forwardError(v.Leader, err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, takeoverTimeout)
+	defer cancel()
+	m.cfg.View.Wait(ctx, func(next *replication.View) bool { return next.Term > v.Term && next.Leader != "" })
+	return nil
 }
 
 // TransferForPeer handles a TransferLeadership request that another node has forwarded. It fails if this node is not

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -348,6 +349,31 @@ func TestRequestsGoToTheLeader(t *testing.T) {
 			t.Errorf("a request that was passed on twice: %v", err)
 		}
 	}
+}
+
+// The response to a transfer names the new leader, which a follower may learn of later than the old leader.
+func TestForwardedTransferWaitsForNewLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _, view, link := newMembership(3)
+		*view = replication.View{Leader: "node2", Term: 1}
+		link.set("node2", &leadingPeer{})
+		done := make(chan error, 1)
+		go func() { done <- m.TransferLeadership(t.Context(), "node3") }()
+		synctest.Wait()
+		m.cfg.View.Store(&replication.View{Term: 2}) // this node has voted
+		synctest.Wait()
+		if len(done) > 0 {
+			t.Fatal("the transfer returned before this node knew the new leader")
+		}
+		m.cfg.View.Store(&replication.View{Leader: "node3", Term: 2})
+		synctest.Wait()
+		if len(done) == 0 {
+			t.Error("the transfer still waits, although this node knows the new leader")
+		}
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestTransferErrors(t *testing.T) {
