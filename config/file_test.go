@@ -149,6 +149,16 @@ func TestService(t *testing.T) {
 			t.Errorf("%s: %q, %v", c.Keys.Passphrase, got, err)
 		}
 	}
+	for source, want := range map[Passphrase]bool{
+		"credential:p": true, "credential:mistyped": false, "env:ANY": true, "file:p": false,
+	} {
+		if got := s.Supplies(source); got != want {
+			t.Errorf("Supplies(%q) = %t, want %t", source, got, want)
+		}
+	}
+	if (Service{}).Supplies("env:ANY") {
+		t.Error("a unit without an EnvironmentFile supplies a variable")
+	}
 	for _, v := range baton.EnvVars(&Config{}) {
 		t.Setenv(v.Name, "") // clear any that the developer has set
 	}

@@ -203,6 +203,17 @@ func (s Service) credential(name string) ([]byte, error) {
 	return data, err
 }
 
+// Supplies reports whether the unit may pass the passphrase p to the node from a file that only root can read: a
+// credential of that name, or an EnvironmentFile. It does not read that file.
+func (s Service) Supplies(p Passphrase) bool {
+	if name, ok := strings.CutPrefix(string(p), credentialPrefixRef); ok {
+		_, plain := s.credentialSource("LoadCredential", name)
+		_, encrypted := s.credentialSource("LoadCredentialEncrypted", name)
+		return plain || encrypted
+	}
+	return strings.HasPrefix(string(p), envPrefixRef) && len(s.settings["EnvironmentFile"]) > 0
+}
+
 func (s Service) credentialSource(setting, name string) (path string, ok bool) {
 	for _, value := range slices.Backward(s.settings[setting]) {
 		if id, from, _ := strings.Cut(value, ":"); id == name {

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"strings"
 	"syscall"
 	"time"
 
@@ -81,13 +80,9 @@ func (r *Reloader) metaFiles() []string {
 
 // checkRestart runs the read-only steps of a start with the config cfg, against the chain of the running node n.
 func (r *Reloader) checkRestart(n Node, cfg *config.Config) error {
-	if awaitsPassphrase(cfg) {
-		return nil
-	}
 	files, err := r.binary.OpenLoadedNode(r.file, cfg)
-	if denied, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(denied, fs.ErrPermission) &&
-		cfg.Service().Unit != "" && host.IsWithin(denied.Path, cfg.Resolve("keys")) {
-		return nil // root has copied a key there, and the unit changes its owner before each start
+	if awaitsUnit(cfg, err) {
+		return nil
 	}
 	if err != nil {
 		return err
@@ -100,13 +95,14 @@ func (r *Reloader) checkRestart(n Node, cfg *config.Config) error {
 	return n.CheckChain(&next.Config)
 }
 
-// awaitsPassphrase reports whether the passphrase comes from the systemd unit, and this process has not received it.
-// Only root can read what the unit will pass at the next start, so the running node cannot check the keys.
-func awaitsPassphrase(cfg *config.Config) bool {
-	source := string(cfg.Keys.Passphrase)
-	if cfg.Service().Unit == "" || source == "" || strings.HasPrefix(source, config.FilePrefix) {
-		return false
+// awaitsUnit reports whether err says that this process cannot read a secret that the systemd unit will provide at the
+// next start. Until then, only root can check the node's files.
+func awaitsUnit(cfg *config.Config, err error) bool {
+	if errors.Is(err, config.ErrNoPassphrase) {
+		return cfg.Service().Supplies(cfg.Keys.Passphrase)
 	}
-	_, err := cfg.ReadPassphrase()
-	return err != nil
+	// Root may have copied a key into the keys directory, whose owner the unit changes before each start.
+	denied, ok := errors.AsType[*fs.PathError](err)
+	return ok && errors.Is(denied, fs.ErrPermission) && cfg.Service().Unit != "" &&
+		host.IsWithin(denied.Path, cfg.Resolve("keys"))
 }
