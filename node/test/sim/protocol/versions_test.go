@@ -102,9 +102,13 @@ func oldLearners(opt Options) *script {
 	s := newVersions(bothPrograms, oldProgram, 3, opt)
 	s.give(s.leader(), 1)
 	s.committedAt(1)
+	// A learner that lags is not promoted anyway (R17), so let the learners catch up before the switch, and allow more
+	// voters before they have fallen behind again.
+	s.observed()
+	s.run(4 * s.tm.MinElection)
 	s.switchNow()
-	s.requireProgress()
 	s.set.members.MaxVoters = 5
+	s.requireProgress()
 	s.run(40 * s.tm.MinElection)
 	s.leader().stop(0)
 	s.requireProgress()
