@@ -74,7 +74,7 @@ func TestSim(t *testing.T) {
 		{"COUNT=10", true, "-attacker -seeds 20261230000001-20261230000010\n"},
 		{"SIMS=operator SEEDS=7-9 SIMFLAGS=-log", true, "-operator -seeds 7-9 -log\n"},
 		{"SIMS=misspelled", false, "unknown simulator"},
-		{"GO=false", false, "failed: election protocol nodes operator attacker dated\n"},
+		{"GO=false", false, "failed: election protocol nodes operator attacker dated promises\n"},
 	} {
 		cmd := exec.CommandContext(t.Context(), "./sim.sh")
 		cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "GO=echo", "DATE=20261230"}, strings.Fields(tc.env)...)
