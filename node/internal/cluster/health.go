@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -81,7 +82,8 @@ type Health struct {
 	noSpace     atomic.Bool
 	quorumFull  atomic.Bool
 	free        atomic.Uint64
-	impaired    atomic.Bool // a check other than the speed check has failed
+	syncLatency atomic.Int64 // a time.Duration; see SyncLatency
+	impaired    atomic.Bool  // a check other than the speed check has failed
 	unfitReason atomic.Pointer[string]
 
 	mu       sync.Mutex
@@ -133,8 +135,13 @@ func (h *Health) Stopping() bool { return h.stopping.Load() }
 
 // Run runs all checks periodically until ctx is canceled.
 func (h *Health) Run(ctx context.Context) {
+	var latest [3]time.Duration // needs no lock, because the test writes never overlap
 	disk := asyncCheck{interval: probeInterval, fn: func(context.Context) error {
-		return probeDisk(h.cfg.Disk, h.cfg.DataDir)
+		started := time.Now()
+		err := probeDisk(h.cfg.Disk, h.cfg.DataDir)
+		latest = [3]time.Duration{latest[1], latest[2], time.Since(started)}
+		h.syncLatency.Store(int64(slices.Sorted(slices.Values(latest[:]))[1]))
+		return err
 	}}
 	store := asyncCheck{interval: probeInterval}
 	if h.cfg.Store != nil {
@@ -343,6 +350,10 @@ func (c *asyncCheck) finish() {
 
 // FreeBytes returns the free space on the data directory's disk, as of the last check.
 func (h *Health) FreeBytes() uint64 { return h.free.Load() }
+
+// SyncLatency returns the median duration of the last three test writes, each of which is one fsync. They are 5 s
+// apart, so a brief stall does not raise it. It returns 0 until two test writes have finished.
+func (h *Health) SyncLatency() time.Duration { return time.Duration(h.syncLatency.Load()) }
 
 func (h *Health) metaDiskFull() bool {
 	if h.cfg.MetaDir == "" {

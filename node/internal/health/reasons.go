@@ -133,7 +133,7 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonDiskSlow, alarm: true,
-		cause: "For 10 s, the store's writes have hung, or have repeatedly taken longer than the election timeout. " +
+		cause: "Writes to the data directory have hung for 10 s, or keep taking longer than the election timeout. " +
 			"The node does not count as a spare voter, because its acknowledgements and votes come too late.",
 		advice: "Check that disk and its load. If all disks are simply slow, raise election.timeout as `baton " +
 			"doctor` recommends, and restart one node at a time, even though `baton check --stop` refuses.",

@@ -79,6 +79,7 @@ func (n *Node) healthSnapshot() *health.Snapshot {
 		Links: map[string]health.Link{},
 	}
 	f.WriteStall = n.store.RecentStall(time.Second)
+	f.SyncLatency = n.health.SyncLatency()
 	f.Backlog, _ = n.finals.State().Backlog() // corruption is handled by the components that need this data
 	f.Postponed, _ = n.finals.State().Postponed()
 	election := n.raft.Status()

@@ -71,6 +71,39 @@ func TestRefusingVoterDoesNotCount(t *testing.T) {
 	})
 }
 
+// slowDownDisk makes each fsync on m take longer than the election timeout, but not so long that a test write fails.
+func (p *testCluster) slowDownDisk(m *machine) (heal func()) {
+	slow := simulated.DiskFault{Slow: 3 * m.config.Election.Timeout.Std(), TestWrites: true}
+	return lastingDiskFault(slow)(p.cluster, m, nil)
+}
+
+// The follower has acknowledged the tip and its store writes nothing, so only the test writes reveal its slow disk.
+func TestSlowDiskDoesNotCountOnIdleChain(t *testing.T) {
+	mustHaveNoProblems(t, func(p *testCluster, _, _, c *machine) {
+		heal := p.slowDownDisk(c)
+		time.Sleep(detectionTime)
+		p.wantVerdict(p.leader(), "WARNING: 2 of 3 voters, no more may fail. Not counted: "+c.id)
+		if p.leader().mayStop() == nil {
+			t.Error("check --stop approves a node that the majority needs")
+		}
+		heal()
+		time.Sleep(detectionTime)
+		p.wantVerdict(p.leader(), "OK: 3 of 3 voters, 1 more may fail")
+	})
+}
+
+// A stall that delays only one test write does not make the disk slow.
+func TestBriefDiskStallIsNotReported(t *testing.T) {
+	mustHaveNoProblems(t, func(p *testCluster, _, _, c *machine) {
+		const probeInterval = 5 * time.Second
+		heal := p.slowDownDisk(c)
+		time.AfterFunc(probeInterval-time.Millisecond, heal)
+		if p.waitUntil(detectionTime, func() bool { return c.has(api.ReasonDiskSlow) }) {
+			t.Error("one slow test write was reported as disk_slow")
+		}
+	})
+}
+
 func TestRepairedVoterAcknowledgesInTheSameTerm(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, _, _, c *machine) {
 		p.refuseBlock(c)

@@ -44,6 +44,9 @@ type DiskFault struct {
 	Fail bool          // fsyncs fail
 	Full bool          // there is no free space
 	Low  bool          // only 100 MiB are free
+
+	// TestWrites extends Slow and Hang, which otherwise affect only the store, to the node's periodic test writes.
+	TestWrites bool
 }
 
 var errIO = &fs.PathError{Op: "fsync", Path: "disk", Err: syscall.EIO}
@@ -558,8 +561,14 @@ func (f *openFile) Preallocate(int64, int64) error { return nil }
 func (f *openFile) Prefetch(int64, int64) error    { return nil }
 func (f *openFile) Fd() uintptr                    { return vfs.InvalidFd }
 
-// Sync is never slowed down by a fault, and can fail only for a regular file, not for a directory.
-func (f *openFile) Sync() error { return f.d.sync(f.i, false, f.i.children == nil) }
+// Sync can fail only for a regular file, not for a directory. A fault delays it only for a node's test write; see
+// [DiskFault.TestWrites].
+func (f *openFile) Sync() error {
+	f.d.mu.Lock()
+	canWait := f.d.fault.TestWrites && path.Base(f.name) == "write.probe"
+	f.d.mu.Unlock()
+	return f.d.sync(f.i, canWait, f.i.children == nil)
+}
 
 // SyncData is subject to injected delays and failures, except on the database's log. The faults thus hit the journal,
 // which is what acknowledgements wait for.
