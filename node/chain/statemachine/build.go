@@ -23,8 +23,9 @@ type BuildSpec struct {
 	// that the block format allows.
 	MaxBytes int
 	MaxTxs   int
-	// Veto, if not nil, lets the proposer veto a transaction, which it identifies by its [Tx.PoisonID]. If it returns a
-	// non-empty reason, the transaction gets a retryable rejection without being executed.
+	// Veto, if not nil, lets the proposer veto a transaction, which it identifies by its [Tx.PoisonID] or by one of its
+	// order groups (see [BuildMonitor.OnGroup]). If it returns a non-empty reason, the transaction gets a retryable
+	// rejection without being executed.
 	Veto func(id block.Hash) (reason string)
 	// Disabled lists the App's message types that operators have disabled. Transactions that contain such a message
 	// are rejected, and scheduled messages of these types are postponed (PROTOCOL A4).
@@ -73,6 +74,10 @@ type BuildMonitor struct {
 	Context context.Context
 	// OnExecute is called before each transaction, and with nil after the last one.
 	OnExecute func(w *RunningTx)
+	// OnGroup, if not nil, is called after OnExecute if the transaction has an idempotency key, and again whenever
+	// execution moves on to another message type. id identifies the order group that is to blame if the App crashes or
+	// hangs now: the account's keyed transactions that contain the running message type (PROTOCOL A8).
+	OnGroup func(id block.Hash)
 	// InApp is true while a handler is running its own code. It is false during state accesses, which may block on
 	// disk I/O.
 	InApp atomic.Bool
@@ -127,6 +132,8 @@ type TxResult struct {
 	Err *TxError
 	// Request is the oracle request to fetch, if the outcome is [OutcomeLoading].
 	Request string
+	// Group is the order group that made the Request, as reported to [BuildMonitor.OnGroup], or zero if there is none.
+	Group block.Hash
 	// Accesses is the number of state accesses that the transaction made, even if it was rejected.
 	Accesses int
 }
@@ -163,6 +170,7 @@ func (e *Executor) Build(
 	if w := spec.Watch; w != nil {
 		r.overlay.ctx = w.Context
 		r.overlay.inApp = &w.InApp
+		r.group = groupTracker{onGroup: w.OnGroup, version: parent.ChainVersion()}
 	}
 	a := &blockBuilder{executor: e, execution: r, spec: spec, budget: newBlockBudget(spec, header)}
 	a.format = newBlockBudget(BuildSpec{}, header)
@@ -256,6 +264,10 @@ func (b *blockBuilder) add(index int, tx *Tx) (TxResult, error) {
 		return TxResult{Outcome: kind, Err: fault}, nil
 	}
 	if b.spec.Veto != nil {
+		// This rejection leaves the block open, because a backlog would otherwise close one block per order.
+		if fault := b.checkGroups(tx); fault != nil {
+			return TxResult{Outcome: OutcomeRejected, Err: fault}, nil
+		}
 		if reason := b.spec.Veto(b.poisonID(tx)); reason != "" {
 			b.closeAfterVeto()
 			return TxResult{Outcome: OutcomeRejected, Err: rejectf(codeAppFailed, "%s", reason)}, nil

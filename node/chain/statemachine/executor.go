@@ -157,7 +157,8 @@ type execution struct {
 	upgrade       bool
 	paramsChanged bool // a transaction may have changed a chain parameter
 
-	loads oracleState // oracle requests of the most recent transaction
+	loads oracleState  // oracle requests of the most recent transaction
+	group groupTracker // used only by [Executor.Build]
 
 	// admitted is the storage for [chain.TxInfo.Messages], which all transactions share to save an allocation.
 	admitted [chain.MaxMessages]chain.Message
@@ -280,10 +281,12 @@ func (ex *execution) execute(tx *Tx) (*TxError, error) {
 		}
 		return fault, err
 	}
+	ex.group.beginAdmission(tx)
 	if fault, err := step(ex.admit(&ctx, messages)); fault != nil || err != nil {
 		return fault, err
 	}
 	for i, m := range messages {
+		ex.group.beginMessage(tx, m.Type)
 		fault, err := step(ex.executeMessage(&ctx, m))
 		if _, changesKeys := m.builtin.(*accountKeyMessage); fault != nil && changesKeys {
 			fault.AppCode = codeBadKeyChange

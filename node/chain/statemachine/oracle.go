@@ -185,7 +185,7 @@ func (b *blockBuilder) oracleWaitResult() TxResult {
 	case len(l.fetched) >= chain.MaxLoads: // also stops a transaction that makes a new request on every execution
 		reason = fmt.Sprintf("the transaction has made more than %d different oracle requests", chain.MaxLoads)
 	default:
-		return TxResult{Outcome: OutcomeLoading, Request: l.missing}
+		return TxResult{Outcome: OutcomeLoading, Request: l.missing, Group: b.execution.group.current}
 	}
 	fault := rejectf(codeOracleFailed, "%v %s: %s", chain.ErrLoad, codec.Quote([]byte(l.missing)), reason)
 	return TxResult{Outcome: OutcomeRejected, Err: fault}

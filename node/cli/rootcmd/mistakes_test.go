@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -330,6 +331,77 @@ func TestMistakeExitWithIdempotencyKey(t *testing.T) {
 	}
 	if c.logged("the worker died: ", c.processors...) == 0 {
 		t.Error("the message has crashed no node")
+	}
+}
+
+// A service has more open orders of a faulty type than the supervisor can remember, in varying mixes with other types.
+// They crash or hang each node only a few times, and stay open. Everything else keeps working.
+func TestMistakeBacklog(t *testing.T) {
+	// A node usually needs 3 faults to refuse the backlog, but up to 5 if it is unsure what has crashed it.
+	const backlog, maxFaults = 1100, 5
+	for what, fault := range map[string]string{"fatal": "the worker died: ", "loop": "skipping the message"} {
+		t.Run(what, func(t *testing.T) {
+			c := newOopsCluster(t, 0, 0)
+			encode := func(m any) json.RawMessage {
+				text, err := chain.EncodeMessage(newOops(""), m)
+				c.ok(err)
+				return text
+			}
+			faulty, harmless, noop := encode(mistake{what}), encode(mistake{"nothing"}), []byte(`{"type":"noop"}`)
+			pay := encode(chain.Transfer{To: apptest.Account("cy"), Asset: "native", Amount: chain.NewAmount(1)})
+			executes := func(from *client.Sender, key string, messages ...json.RawMessage) (s client.Settlement) {
+				t.Helper()
+				c.await("the order "+key, func() (_ bool, err error) {
+					ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+					defer cancel()
+					s, err = from.SendOnce(ctx, key, messages...)
+					return !s.Canceled, err
+				})
+				return s
+			}
+			done := executes(c.ann, "done", harmless)
+
+			ctx, cancel := context.WithCancel(t.Context())
+			var service sync.WaitGroup
+			defer service.Wait()
+			defer cancel()
+			var rejected atomic.Int32
+			mixes := [][]json.RawMessage{{pay, faulty}, {faulty}, {noop, faulty, pay}, {faulty, noop}, {harmless, faulty}}
+			for i := range backlog {
+				service.Go(func() {
+					for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+						s, err := c.ann.SendOnce(ctx, fmt.Sprint("order-", i), mixes[i%len(mixes)]...)
+						unknown, open := errors.AsType[*client.UnknownOutcomeError](err)
+						if !open {
+							t.Errorf("order %d: got %+v, %v, want it to stay open", i, s, err)
+						}
+						if !open || client.IsCode(unknown.Reason, api.CodeRejected) {
+							rejected.Add(1)
+							return
+						}
+					}
+				})
+			}
+			for count := int32(0); count < backlog; count = rejected.Load() {
+				c.await("the next rejection", func() (bool, error) { return rejected.Load() > count, nil })
+				for _, n := range c.processors {
+					if faults := c.logged(fault, n); faults > maxFaults {
+						t.Fatalf("%s has had %d faults after %d rejections, want at most %d", n.ID, faults, count, maxFaults)
+					}
+				}
+			}
+			t.Logf("%d faults in total", c.logged(fault, c.processors...))
+			c.shows(`executing a message of type do.* in several orders of one account`)
+
+			if again := executes(c.ann, "done", harmless); again.Hash != done.Hash {
+				t.Errorf("the repeat of an executed order got %+v, want %+v", again, done)
+			}
+			executes(c.ann, "other types", pay, noop)
+			executes(c.bob, "another account", harmless)
+			if s, err := c.ann.Cancel(ctx, "order-0"); err != nil || !s.Canceled {
+				t.Errorf("the cancellation returned %+v, %v", s, err)
+			}
+		})
 	}
 }
 

@@ -134,10 +134,15 @@ type Supervisor interface {
 	// running work with the lowest rank is blamed. Only work of rank 0 can be marked as poison after a single crash.
 	Begin(id [32]byte, name string, rank uint8) (slot int)
 	End(slot int)
-	// Poison returns the names of the work that is blamed for earlier crashes, keyed by id.
+	// SetGroup assigns the work in slot to an order group, which becomes poison too after several crashes or hangs
+	// (PROTOCOL A8). background marks work that runs for long, and is therefore often running by coincidence.
+	SetGroup(slot int, group [32]byte, background bool)
+	// Poison returns the names of the work and the groups that are blamed for earlier crashes or hangs, keyed by id.
 	Poison() map[[32]byte]string
-	// Restart marks hung work as poison, shuts the node down gracefully, and starts a new process.
-	Restart(id [32]byte, name string)
+	// ReportHang marks hung work as poison, and reports whether its group, which may be zero, has become poison too.
+	ReportHang(id, group [32]byte, name string) (groupBlamed bool)
+	// Restart shuts the node down gracefully, and starts a new process.
+	Restart()
 }
 
 // Ranks determine which running work is blamed for a crash: the lowest rank comes first. See Supervisor.Begin.

@@ -29,6 +29,7 @@ const (
 // mempool until the fetch finishes, so that they do not delay any block (PROTOCOL L3).
 type oracleFetch struct {
 	request string
+	group   block.Hash // see [statemachine.TxResult.Group]
 	client  fairshare.Client
 	// txs contains the transaction that needs the response, followed by later transactions from the same account. If
 	// those stayed in the mempool, they would expire while waiting for the first transaction's nonce.
@@ -66,7 +67,7 @@ func (p *txPool) park(from *proposal) (begin []oracleFetch) {
 		case l != nil && (r.Outcome == statemachine.OutcomeLoading || r.Outcome == statemachine.OutcomeNonceTooHigh):
 			p.parkTx(l, tx)
 		case r.Outcome == statemachine.OutcomeLoading:
-			l = &oracleFetch{request: r.Request}
+			l = &oracleFetch{request: r.Request, group: r.Group}
 			if attempts := p.copies[tx.Hash()]; len(attempts) > 0 {
 				l.client = attempts[0].Client
 			}
@@ -165,7 +166,7 @@ func fetchLogSampler() zerolog.Sampler {
 // pool.
 func (e *Engine) runOracleFetch(ctx context.Context, term core.Term, version string, l oracleFetch) {
 	tx := l.txs[0]
-	a, err := e.fetchOracle(fairshare.WithClient(ctx, l.client), version, tx, l.request)
+	a, err := e.fetchOracle(fairshare.WithClient(ctx, l.client), version, l)
 	if ctx.Err() != nil {
 		return // the node is stopping
 	}
@@ -181,9 +182,7 @@ func (e *Engine) runOracleFetch(ctx context.Context, term core.Term, version str
 
 // fetchOracle calls the application's Fetch, and gives up after [chain.FetchTimeout]. A Fetch call that hangs continues
 // to occupy one of the maxFetches slots.
-func (e *Engine) fetchOracle(
-	ctx context.Context, version string, tx *statemachine.Tx, request string,
-) (statemachine.OracleResponse, error) {
+func (e *Engine) fetchOracle(ctx context.Context, version string, l oracleFetch) (statemachine.OracleResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, chain.FetchTimeout)
 	defer cancel()
 	leave, err := e.fetchGate.Enter(ctx, 1)
@@ -203,9 +202,12 @@ func (e *Engine) fetchOracle(
 			place = nil
 			go func() {
 				defer func() { <-e.fetches }()
-				name := "an oracle fetch for message type " + tx.Types()
-				defer Supervise(e.cfg.Supervisor, tx.PoisonID(version), name, rankNew)()
-				a, err := e.cfg.Executor.Fetch(ctx, version, e.cfg.AppSection, request)
+				if s, tx := e.cfg.Supervisor, l.txs[0]; s != nil {
+					slot := s.Begin(tx.PoisonID(version), "an oracle fetch for message type "+tx.Types(), rankNew)
+					defer s.End(slot)
+					s.SetGroup(slot, l.group, true)
+				}
+				a, err := e.cfg.Executor.Fetch(ctx, version, e.cfg.AppSection, l.request)
 				done <- result{a, err}
 			}()
 		case r := <-done:

@@ -1,6 +1,7 @@
 package execution
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"runtime"
@@ -45,7 +46,13 @@ type watchdog struct {
 	statemachine.BuildMonitor
 	supervisor Supervisor
 	slot       int // supervisor slot of the current work; used only by the building goroutine
-	current    atomic.Pointer[statemachine.RunningTx]
+	current    atomic.Pointer[runningWork]
+}
+
+// runningWork is the transaction that the application is executing.
+type runningWork struct {
+	*statemachine.RunningTx
+	group atomic.Pointer[block.Hash] // the order group of the running message; nil without an idempotency key
 }
 
 func describeRunningTx(w *statemachine.RunningTx) string {
@@ -57,13 +64,23 @@ func describeRunningTx(w *statemachine.RunningTx) string {
 
 // onExecute records which work the application is running, and informs the supervisor. It implements
 // [statemachine.BuildMonitor.OnExecute].
-func (w *watchdog) onExecute(work *statemachine.RunningTx) {
+func (w *watchdog) onExecute(tx *statemachine.RunningTx) {
+	var work *runningWork
+	if tx != nil {
+		work = &runningWork{RunningTx: tx}
+	}
 	if w.current.Swap(work) != nil {
 		w.supervisor.End(w.slot)
 	}
 	if work != nil {
-		w.slot = w.supervisor.Begin(work.PoisonID, describeRunningTx(work), rankNew)
+		w.slot = w.supervisor.Begin(work.PoisonID, describeRunningTx(tx), rankNew)
 	}
+}
+
+// onGroup implements [statemachine.BuildMonitor.OnGroup].
+func (w *watchdog) onGroup(id block.Hash) {
+	w.current.Load().group.Store(&id)
+	w.supervisor.SetGroup(w.slot, id, false)
 }
 
 // isHung reports whether the handler for work is hung.
@@ -72,7 +89,7 @@ func (w *watchdog) onExecute(work *statemachine.RunningTx) {
 // handler that sleeps or blocks. Instead, this goroutine spins in competition with the handler: once it has used
 // hangTimeout of CPU time, the handler could have used as much. Time that the handler spends accessing the state is not
 // counted, because it may be waiting for the disk.
-func (w *watchdog) isHung(work *statemachine.RunningTx) bool {
+func (w *watchdog) isHung(work *runningWork) bool {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var used time.Duration
@@ -107,7 +124,7 @@ func (e *Engine) build(
 	defer abandon()
 	w := &watchdog{supervisor: e.cfg.Supervisor}
 	w.Context = ctx
-	w.OnExecute = w.onExecute
+	w.OnExecute, w.OnGroup = w.onExecute, w.onGroup
 	spec.Watch = &w.BuildMonitor
 	done := make(chan buildResult, 1)
 	go func() {
@@ -118,7 +135,7 @@ func (e *Engine) build(
 	}()
 	tick := time.NewTicker(watchdogInterval)
 	defer tick.Stop()
-	var last *statemachine.RunningTx
+	var last *runningWork
 	for ticks := 0; ; {
 		select {
 		case r := <-done:
@@ -147,20 +164,24 @@ func (e *Engine) build(
 
 // abandonHungBuild marks hung work as poison. Go cannot kill the goroutine that runs it, so the node restarts after
 // restartAfter unless the build has finished by then.
-func (e *Engine) abandonHungBuild(work *statemachine.RunningTx, done <-chan buildResult) {
-	name := describeRunningTx(work)
+func (e *Engine) abandonHungBuild(work *runningWork, done <-chan buildResult) {
+	name := describeRunningTx(work.RunningTx)
 	reason := "the application hung while executing " + name
 	if work.Type != "" {
 		reason += " (the limit is " + hangTimeout.String() + " of CPU time)"
 	}
 	e.poison.add(work.PoisonID, reason)
+	group := *cmp.Or(work.group.Load(), &block.Hash{})
+	if e.cfg.Supervisor.ReportHang(work.PoisonID, group, name) {
+		e.poison.add(group, reason)
+	}
 	e.cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler, "the application hung while executing %s", name),
 		ProblemTTL)
 	e.cfg.Logger.Error().Stringer("tx", work.Tx).Str("stack", statemachine.AppStacks()).
 		Msgf("the application hung while executing %s; skipping the message and restarting this node", name)
 	time.AfterFunc(restartAfter, func() {
 		if len(done) == 0 {
-			e.cfg.Supervisor.Restart(work.PoisonID, name)
+			e.cfg.Supervisor.Restart()
 		}
 	})
 }

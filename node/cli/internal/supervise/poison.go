@@ -16,6 +16,16 @@ type workHash = [32]byte
 // up to 256 fetches concurrently.
 const maxRunning = 512
 
+// The supervisor blames a whole group of work once either of these limits is reached (PROTOCOL A8).
+const (
+	// maxGroupPoison is the number of units of work that have been blamed individually. A single faulty order must not
+	// block the other orders of its group.
+	maxGroupPoison = 3
+	// maxGroupCrashes is the number of crashes during which any work of the group was running. It ends the crashes even
+	// if the blame is never certain and no order runs twice. It is higher because such a crash may be a coincidence.
+	maxGroupCrashes = 5
+)
+
 // workItem is a unit of application work, such as a transaction or a query. It lives in shared memory, so it must not
 // contain pointers.
 type workItem struct {
@@ -24,6 +34,9 @@ type workItem struct {
 	length uint8    // bytes used in name
 	used   bool     // false in a free slot
 	rank   uint8    // see Parent.Begin
+
+	group      workHash // zero if there is none; see Parent.SetGroup
+	background bool
 }
 
 func newWorkItem(id workHash, name string, rank uint8) workItem {
@@ -88,9 +101,29 @@ func (c *poisonTable) add(w workItem) {
 	c.count++
 }
 
+// maybeBlameGroup adds the group of w to the list and returns it, if the group has reached one of its limits. crashes
+// is the number of recent crashes in which the group was suspected.
+func (c *poisonTable) maybeBlameGroup(w workItem, crashes int) (group workItem, blamed bool) {
+	if w.group == (workHash{}) {
+		return workItem{}, false
+	}
+	members := map[workHash]bool{}
+	for i := range c.list {
+		if c.list[i].group == w.group {
+			members[c.list[i].id] = true
+		}
+	}
+	if len(members) < maxGroupPoison && crashes < maxGroupCrashes {
+		return workItem{}, false
+	}
+	group = newWorkItem(w.group, w.String()+" in several orders of one account", w.rank)
+	c.add(group)
+	return group, true
+}
+
 // attributeCrash is called after a worker has died. It determines which running work, if any, caused the crash, adds
-// that work to the list and returns it. certain means that the worker crashed by itself rather than being killed.
-// crashes counts how often each unit of work has been suspected before.
+// that work and possibly its group to the list, and returns the new entries. certain means that the worker crashed by
+// itself rather than being killed. crashes counts how often each unit of work and each group has been suspected before.
 func (c *poisonTable) attributeCrash(crashes map[workHash]int, certain bool) (found []workItem) {
 	running := map[workHash]workItem{}
 	lowest := uint8(math.MaxUint8)
@@ -104,9 +137,20 @@ func (c *poisonTable) attributeCrash(crashes map[workHash]int, certain bool) (fo
 		if w.rank > lowest || w.rank > 0 && !certain {
 			continue
 		}
+		// Background work of a busy account is running during most crashes, including those that a stranger causes. It
+		// therefore counts against its group only if it is blamed itself and nothing else was running.
+		if w.background && len(running) > 1 {
+			w.group = workHash{}
+		}
+		if !w.background && w.group != (workHash{}) {
+			crashes[w.group]++
+		}
 		if crashes[w.id]++; crashes[w.id] >= 2 || w.rank == 0 && certain && len(running) == 1 {
 			c.add(w)
 			found = append(found, w)
+		}
+		if group, blamed := c.maybeBlameGroup(w, crashes[w.group]); blamed {
+			found = append(found, group)
 		}
 	}
 	return found
@@ -125,6 +169,16 @@ func (p *Parent) Begin(id [32]byte, name string, rank uint8) (slot int) {
 		return slot
 	default:
 		return -1
+	}
+}
+
+// SetGroup assigns the work in slot, as returned by Begin, to a group of similar work, in place of any earlier group.
+// After several crashes or hangs, the group's id appears in Poison too. background marks work that runs for long, and
+// is therefore often running by coincidence during a crash.
+func (p *Parent) SetGroup(slot int, group [32]byte, background bool) {
+	if slot >= 0 {
+		w := &p.poison.running[slot]
+		w.group, w.background = group, background
 	}
 }
 
@@ -147,14 +201,25 @@ func (p *Parent) Poison() map[[32]byte]string {
 	return known
 }
 
-// Restart handles work that hangs. It adds the work to Poison and cancels the worker's context, because only a new
-// process can get rid of the stuck goroutine. From then on, Restarting returns true.
-func (p *Parent) Restart(id [32]byte, name string) {
+// ReportHang adds work that hangs to Poison, and reports whether that has added its group too. group may be zero.
+func (p *Parent) ReportHang(id, group [32]byte, name string) (groupBlamed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.poison != nil {
-		p.poison.add(newWorkItem(id, name, 0))
+	if p.poison == nil {
+		return false
 	}
+	w := newWorkItem(id, name, 0)
+	w.group = group
+	p.poison.add(w)
+	_, groupBlamed = p.poison.maybeBlameGroup(w, 0)
+	return groupBlamed
+}
+
+// Restart cancels the worker's context, because only a new process can get rid of a hung goroutine. From then on,
+// Restarting returns true.
+func (p *Parent) Restart() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if p.stop != nil {
 		p.restarting.Store(true)
 		p.stop()

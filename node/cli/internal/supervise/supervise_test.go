@@ -84,7 +84,8 @@ func runWorker(acts []string) int {
 			}
 		case strings.HasPrefix(act, "loops:"):
 			ctx := p.Context(context.Background())
-			p.Restart(fakeHash(act[len("loops:"):]), act[len("loops:"):])
+			p.ReportHang(fakeHash(act[len("loops:"):]), workHash{}, act[len("loops:"):])
+			p.Restart()
 			<-ctx.Done()
 			_ = p.NotifyExiting()
 			return StatusRestart
@@ -392,6 +393,53 @@ func TestAttributeCrash(t *testing.T) {
 		}
 		if found != x.found {
 			t.Errorf("running %q: the cause is %q, want %q", x.running, found, x.found)
+		}
+	}
+}
+
+// Each letter is an order of the same group, which was running when the worker died or hung. In each case, the group
+// must be blamed after the last order, or never.
+func TestGroupIsBlamed(t *testing.T) {
+	group := fakeHash("group")
+	for name, x := range map[string]struct {
+		orders                   string
+		hung, killed, background bool
+		beside                   string // other running work: a "query", or another account's "handler"
+		quiet                    bool   // the crashes are more than forgetAfter apart
+		blamed                   bool
+	}{
+		"crashes":                       {orders: "abc", blamed: true},
+		"rare crashes":                  {orders: "abc", quiet: true, blamed: true},
+		"hangs":                         {orders: "abc", hung: true, blamed: true},
+		"one order":                     {orders: "aaa"},
+		"kills":                         {orders: "abcde", killed: true, blamed: true},
+		"rare kills":                    {orders: "abcdefgh", killed: true, quiet: true},
+		"crashes beside a query":        {orders: "abcde", beside: "query", blamed: true},
+		"fetches that crash":            {orders: "abc", background: true, blamed: true},
+		"kills during fetches":          {orders: "abcdefgh", background: true, killed: true},
+		"fetches beside a faulty query": {orders: "aabbccdd", background: true, beside: "query"},
+		"fetches beside a stranger":     {orders: "aabbccdd", background: true, beside: "handler"},
+	} {
+		c, crashes := &poisonTable{}, map[workHash]int{}
+		for i, letter := range x.orders {
+			clear(c.running[:])
+			p, order := &Parent{poison: c, slots: freeSlots(c)}, string(letter)
+			p.SetGroup(p.Begin(fakeHash(order), order, 0), group, x.background)
+			if x.beside != "" {
+				p.Begin(fakeHash(x.beside), x.beside, map[string]uint8{"query": 1}[x.beside])
+			}
+			if x.quiet {
+				clear(crashes)
+			}
+			want := x.blamed && i == len(x.orders)-1
+			if !x.hung {
+				c.attributeCrash(crashes, !x.killed)
+			} else if got := p.ReportHang(fakeHash(order), group, order); got != want {
+				t.Errorf("%s: hang %d returns %t, want %t", name, i+1, got, want)
+			}
+			if _, got := p.Poison()[group]; got != want {
+				t.Errorf("%s: after fault %d, the group's blame is %t, want %t", name, i+1, got, want)
+			}
 		}
 	}
 }
