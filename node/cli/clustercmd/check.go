@@ -3,6 +3,7 @@ package clustercmd
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -36,6 +37,9 @@ func newCheckCmd(p *cmdutil.Program) *cobra.Command {
 			"check --stop also fails if the node might not start again, because its files are invalid, its data\n" +
 			"disk has less than 48 MiB free or a disk is failing. On the node's own machine, it also checks the\n" +
 			"listen addresses, and that the installed binary contains the chain's application version.\n\n" +
+			"During an upgrade, check --stop refuses a healthy voter, without waiting, if a voter with another\n" +
+			"release has crashed or refused a block within the last 10 minutes. To roll back, skip the check: see\n" +
+			"\"Roll back a release\" in OPERATING.md.\n\n" +
 			"check --wipe ID succeeds if the cluster can do without that node's data directory: the other\n" +
 			"voters form a working majority, and a quorum of the other members stores its old blocks. Use it\n" +
 			"before you stop a node to reinitialize, replace or remove it, because the other members may still\n" +
@@ -90,12 +94,24 @@ func (c *nodeCheck) checkStop(cmd *cobra.Command) error {
 		return c.admin.CheckRestart(cmd.Context(), id)
 	})
 	if err != nil {
-		return fmt.Errorf("do not stop %s now: %w", c.stop, err)
+		return fmt.Errorf("do not stop %s now: %w%s", c.stop, err, rollbackAdvice(view, err))
 	}
 	if c.admin.AsJSON {
 		return nil
 	}
 	return printSafeAction(cmd, view, "stop", c.stop)
+}
+
+// rollbackAdvice returns a sentence to append to a refusal of `check --stop` that a bad release may have caused, and
+// otherwise "". view is nil if no member responded.
+func rollbackAdvice(view *api.Cluster, refusal error) string {
+	isCause := func(cause error) bool { return errors.Is(refusal, cause) }
+	causes := []error{health.ErrBadRelease, health.ErrNoLeader, health.ErrTooFewVoters, operator.ErrNoResponse}
+	if !slices.ContainsFunc(causes, isCause) || view != nil && !health.IsRollbackSafe(view) {
+		return ""
+	}
+	return ". If a bad release is the cause, roll back without this check: on each machine that has that release, " +
+		"install the previous package and run `systemctl restart baton` (with Ansible, run rollback.yml)"
 }
 
 func (c *nodeCheck) checkWipe(cmd *cobra.Command) error {

@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/cli/clitest"
+	"github.com/baton-ha/baton/node/cli/internal/operator"
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
@@ -30,4 +32,26 @@ func TestStopSummaryWithSharedProblem(t *testing.T) {
 		t.Fatal(err)
 	}
 	clitest.MustContain(t, out.String(), "is safe to stop", "already lacks a healthy majority")
+}
+
+// The way around the check is offered only where a bad release may be the cause, and a restart cannot lose data.
+func TestRollbackAdvice(t *testing.T) {
+	intact, corrupt := &api.Cluster{}, &api.Cluster{Members: make([]api.ClusterMember, 1)}
+	corrupt.Members[0].Problems = []api.Problem{{Reason: api.ReasonCorrupt}}
+	for _, test := range []struct {
+		view    *api.Cluster
+		refusal error
+		advised bool
+	}{
+		{nil, operator.ErrNoResponse, true},
+		{intact, health.ErrNoLeader, true},
+		{intact, health.ErrTooFewVoters, true},
+		{intact, health.ErrBadRelease, true},
+		{corrupt, health.ErrNoLeader, false},
+		{intact, errors.New("the node would fail to restart"), false},
+	} {
+		if advice := rollbackAdvice(test.view, test.refusal); (advice != "") != test.advised {
+			t.Errorf("%v: the advice is %q, want advice: %t", test.refusal, advice, test.advised)
+		}
+	}
 }

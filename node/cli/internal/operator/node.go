@@ -31,6 +31,9 @@ const (
 	convergeTimeout = 3 * time.Second
 )
 
+// ErrNoResponse is returned by [Node.ClusterStatus] if neither the local node nor any of its peers responds.
+var ErrNoResponse = errors.New("no member responds")
+
 var errReplica = errors.New("a replica is not a member of the cluster: use the config of a processor")
 
 // Node represents a node on this machine, which may or may not be running. Every request rereads its config file.
@@ -112,7 +115,7 @@ func (n *Node) ClusterStatus(ctx context.Context) (*api.Cluster, error) {
 		return 0
 	}
 	var best *api.Cluster
-	errs := []error{errors.New("no member responds")}
+	errs := []error{ErrNoResponse}
 	for _, a := range responses {
 		if a.Value == nil {
 			errs = append(errs, fmt.Errorf("%s (%s): %s", a.ID, a.Addr, a.Error))
@@ -126,8 +129,8 @@ func (n *Node) ClusterStatus(ctx context.Context) (*api.Cluster, error) {
 	return best, nil
 }
 
-// AwaitSafe polls the cluster status until safe returns nil or limit has passed. It always polls at least once. It
-// returns the last status, which is nil if no member responded, and the last error.
+// AwaitSafe polls the cluster status until safe returns nil or [health.ErrBadRelease], or until limit has passed. It
+// always polls at least once. It returns the last status, which is nil if no member responded, and the last error.
 func (n *Node) AwaitSafe(ctx context.Context, limit time.Duration, safe func(*api.Cluster) error,
 ) (*api.Cluster, error) {
 	for end := time.Now().Add(limit); ; {
@@ -135,7 +138,7 @@ func (n *Node) AwaitSafe(ctx context.Context, limit time.Duration, safe func(*ap
 		if err == nil {
 			err = safe(c)
 		}
-		if err == nil || time.Now().After(end) || !wait.Sleep(ctx, pollInterval) {
+		if err == nil || errors.Is(err, health.ErrBadRelease) || time.Now().After(end) || !wait.Sleep(ctx, pollInterval) {
 			return c, err
 		}
 		progress.Reportf(ctx, "waiting: %s%s", admin.OneLine(err), describeCatchUp(c))

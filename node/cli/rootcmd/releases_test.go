@@ -1,0 +1,33 @@
+package rootcmd
+
+import (
+	"context"
+	"encoding/json"
+	"log"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cli/cmdutil"
+)
+
+// These values of asBaton select the release that a node runs.
+const (
+	goodRelease     = "1"
+	crashingRelease = "crashes as the leader"
+)
+
+// fatalWorker terminates the process. Like every Worker, it runs only on the leader.
+type fatalWorker struct{}
+
+func (fatalWorker) Work(context.Context, json.RawMessage, func(context.Context, ...any) (api.Receipt, error)) error {
+	log.Fatal("FEED_URL is not set")
+	return nil
+}
+
+func newCrashingRelease(modules []cmdutil.Module) *CLI {
+	app := chain.Ledger()
+	app.Worker = fatalWorker{}
+	program := New("baton", modules, app)
+	program.Release = "bad"
+	return program
+}
