@@ -143,8 +143,8 @@ func (c *mixedCluster) status(i int) (s api.Status, err error) {
 	return one.Status(ctx)
 }
 
-// A cluster stays available during a rolling upgrade from the reference binary to the current binary. Payments continue
-// regardless of which version leads, and no payment is lost.
+// A cluster stays available during a rolling upgrade from the reference binary to the current binary, and during the
+// rollback. Payments continue regardless of which version leads, and no payment is lost.
 func TestNeighbouringReleases(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -235,6 +235,14 @@ func TestNeighbouringReleases(t *testing.T) {
 			leadBy(2)
 			more(fmt.Sprintf("with %d of 3 newer programs, and an older one leads", i+1))
 		}
+	}
+	for i := range 3 {
+		if _, err := c.procs[i].Terminate(t.Context(), patience); err != nil {
+			t.Fatal(err)
+		}
+		c.start(i, older)
+		leadBy(i)
+		more(fmt.Sprintf("after %d of 3 nodes have been rolled back", i+1))
 	}
 	stop()
 	load.Wait()

@@ -205,6 +205,13 @@ func TestGuide(t *testing.T) {
 			if name == "ansibleapp" {
 				home["baton.deb"], home["next.deb"] = tutorialPackages(t)
 			}
+			if name == "ansiblerollback" {
+				home["payer"] = "testdata/payer.sh"
+				for i, release := range []string{"leadercrash", "otherresults", "nostart"} {
+					home[release+".deb"] = build(t, fmt.Sprintf(
+						`MAIN=cmd/example/testdata/%s VERSION=1000.%d scripts/deb/build.sh "$OUT"`, release, i))
+				}
+			}
 			if name == "ansible3" || name == "ansible5" {
 				home["baton-chaos"] = build(t, `CGO_ENABLED=0 go -C node/test/chaos build -o "$OUT" .`)
 			}

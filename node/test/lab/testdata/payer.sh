@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The client for power.txt and incidents.txt. It runs on admin, and appends each receipt to the file "receipts".
+# The client for scenarios that need a steady load. It runs on admin, and appends each receipt to the file "receipts".
 #
 #	payer start         send payments in the background, and wait for the first receipts
 #	payer stop          stop sending payments

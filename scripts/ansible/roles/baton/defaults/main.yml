@@ -6,9 +6,8 @@
 
 # The default paths are hidden, because Ansible parses the other files in an inventory directory, and runs executables.
 
-# The Debian package on the controller. A version older than the cluster's requires -e baton_allow_downgrade=true.
+# The Debian package on the controller. Only rollback.yml installs a version that is older than the cluster's.
 baton_package: "{{ inventory_dir }}/.baton/baton.deb"
-baton_allow_downgrade: false
 
 # The absolute path of the controller's directory for private keys.
 baton_secrets_dir: "{{ inventory_dir }}/.secrets"
@@ -39,6 +38,9 @@ baton_issue_certificates: true
 
 # How long to wait until a node may stop, or until it is healthy.
 baton_wait: 5m
+
+# How long the first upgraded node must lead before upgrade.yml continues.
+baton_canary_time: 1m
 
 # Without keepalives, a run hangs when a machine loses power while Ansible has an SSH connection to it.
 ansible_ssh_extra_args: -o ServerAliveInterval=10 -o ServerAliveCountMax=3

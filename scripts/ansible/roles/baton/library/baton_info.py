@@ -7,8 +7,8 @@ import socket
 import ssl
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible.module_utils.baton import (CONFIG_DIR, UNVERIFIED, is_active, is_replica, own_address, read_config,
-                                        read_status)
+from ansible.module_utils.baton import (CONFIG_DIR, UNVERIFIED, has_data, is_active, is_replica, own_address,
+                                        read_config, read_status)
 
 
 def read(directory, name):
@@ -26,6 +26,13 @@ def identity(directory):
         addr = own_address(config)
     return {"id": config["id"], "address": addr.rpartition(":")[0].strip("[]"), "replica": is_replica(config),
             "chain": genesis["processor"]["public_key"]}
+
+
+def may_lead(own):
+    """Returns whether the node would keep the leadership. `own` is empty if the node is down: its config decides."""
+    config = read_config()
+    return (not is_replica(config) and config.get("lead") != "last"
+            and own.get("voter", True) and not own.get("leads_last") and not own.get("distant"))
 
 
 def certificate(directory):
@@ -67,22 +74,23 @@ def check_address(module, host):
 def main():
     module = AnsibleModule({"listen": {}}, supports_check_mode=True)
     config_dir, version = str(CONFIG_DIR), installed_version(module)
-    status = read_status(module)[0] if version and is_active(module) else {}
+    status, own = read_status(module) if version and is_active(module) else ({}, {})
     info = {
         "installed": bool(version),
         "version": version,
         "configured": os.path.exists(config_dir + "/config.json"),
-        "has_data": any(files for _, _, files in os.walk("/var/lib/baton")),
+        "has_data": has_data(),
         "certificate": certificate(config_dir),
         "responding": "id" in status,
         "unverified": UNVERIFIED.exists(),
         "in_cluster": status.get("config_version", 0) > 0,
         "has_leader": bool(status.get("leader")),
-        "id": "", "address": "", "chain": "", "replica": False,
+        "working": bool(own.get("ready")) and not own.get("diverged"),
+        "id": "", "address": "", "chain": "", "replica": False, "may_lead": False,
     }
     if info["configured"]:
         try:
-            info.update(identity(config_dir))
+            info.update(identity(config_dir), may_lead=may_lead(own))
         except (OSError, ValueError, KeyError, StopIteration) as error:
             module.fail_json(msg=f"{config_dir} is invalid ({type(error).__name__}): run `baton config check`")
     elif module.params["listen"]:

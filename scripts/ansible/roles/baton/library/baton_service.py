@@ -2,6 +2,9 @@
 
 With `restart`, a running node restarts in any case. With `verify`, the module then waits until the node is healthy.
 `wait` is the timeout of each wait, such as 5m.
+
+With `rollback`, a member whose binary has been replaced restarts even if the cluster cannot spare it, and the module
+waits only while it catches up. The cluster may be down until a majority has been rolled back.
 """
 
 import http.client
@@ -12,13 +15,8 @@ import ssl
 import time
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible.module_utils.baton import (RESTART_REQUIRED, UNVERIFIED, is_active, is_replica, read_config, read_status,
-                                        run, write_files)
-
-
-def seconds(duration):
-    units = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
-    return sum(float(number) * units[unit] for number, unit in re.findall(r"([\d.]+)(ms|s|m|h|d)", duration))
+from ansible.module_utils.baton import (RESTART_REQUIRED, UNVERIFIED, find_problem, has_data, is_active, is_replica,
+                                        read_config, read_status, run, seconds, write_files)
 
 
 class Service:
@@ -46,9 +44,12 @@ class Service:
             result = json.loads(self.run("baton", "reload", "--json"))
             self.actions += ["reloaded " + key for key in result["changed"]]
             pending = result["restart"]
+        return bool(pending) or self.runs_replaced_binary() or RESTART_REQUIRED.exists()
+
+    def runs_replaced_binary(self):
         pid = self.run("systemctl", "show", "--value", "--property=MainPID", "baton.service")
-        upgraded = self.run("readlink", f"/proc/{pid}/exe").endswith(" (deleted)")
-        return bool(pending) or upgraded or RESTART_REQUIRED.exists()
+        # The process of a failing node may have exited by now. systemd then starts the installed binary.
+        return self.module.run_command(["readlink", f"/proc/{pid}/exe"])[1].endswith(" (deleted)\n")
 
     def is_broken(self):
         """Returns whether the node has never recovered from its last restart by the role.
@@ -60,11 +61,20 @@ class Service:
         return (UNVERIFIED.exists() and "id" in read_status(self.module)[0]
                 and not self.succeeds("baton", "check", "--voter", self.id, "--wait", "10s"))
 
+    def must_ask(self):
+        """Returns whether a running node may restart only if `baton check --stop` allows it."""
+        if self.replica:
+            return False
+        if self.module.params["rollback"]:
+            # If the node's files have been deleted, its process may hold the last copy of some blocks.
+            return not has_data() or find_problem(read_status(self.module)[1], "corrupt") is not None
+        return not self.is_broken()
+
     def start(self, running):
         self.actions.append("restarted" if running else "started")
         if self.module.check_mode:
             return
-        if running and not self.replica and not self.is_broken():
+        if running and self.must_ask():
             self.run("baton", "config", "check")
             self.run("baton", "check", "--stop", self.id, "--wait", self.wait)
         else:
@@ -78,7 +88,8 @@ class Service:
         if not self.succeeds("systemctl", verb, "baton.service"):
             log = self.run("journalctl", "--unit=baton.service", since, "--lines=15", "--output=cat")
             self.module.fail_json(msg=f"{self.id} does not start. Correct or revert the change, and run the playbook "
-                                  "again.", log=log.splitlines(), changed=True)
+                                  "again. To return to the previous package, run rollback.yml.",
+                                  log=log.splitlines(), changed=True)
         RESTART_REQUIRED.unlink(missing_ok=True)
 
     def enable(self):
@@ -127,6 +138,16 @@ class Service:
                                       verdict=status.get("verdict"))
             time.sleep(1)
 
+    def await_catch_up(self):
+        """Waits until the member votes again, but only while it is catching up with a leader."""
+        deadline = time.monotonic() + seconds(self.wait)
+        while not self.succeeds("baton", "check", "--voter", self.id, "--wait", "10s"):
+            status, own = read_status(self.module)
+            if not (status.get("leader") and own.get("syncing")):
+                return
+            if time.monotonic() > deadline:
+                self.module.fail_json(msg=f"{self.id} has not caught up within {self.wait}.", changed=True)
+
     def verify(self, has_left):
         if self.replica:
             self.await_replica()
@@ -138,16 +159,21 @@ class Service:
 def main():
     module = AnsibleModule({
         "restart": {"type": "bool", "default": False},
+        "rollback": {"type": "bool", "default": False},
         "verify": {"type": "bool", "default": True},
         "wait": {"required": True},
     }, supports_check_mode=True)
     service, running = Service(module), is_active(module)
     has_left = running and read_status(module)[1].get("held", False)
-    if not running or module.params["restart"] or service.reload():
+    rollback = module.params["rollback"]
+    if not running or module.params["restart"] or (service.runs_replaced_binary() if rollback else service.reload()):
         service.start(running)
     service.enable()
     if module.params["verify"] and not module.check_mode:
-        service.verify(has_left)
+        if rollback:
+            service.await_catch_up()
+        else:
+            service.verify(has_left)
     module.exit_json(changed=bool(service.actions), actions=service.actions)
 
 

@@ -22,6 +22,16 @@ def run(module, *args):
     return stdout.strip()
 
 
+def seconds(duration):
+    """Converts a duration such as 1m30s."""
+    units = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
+    return sum(float(number) * units[unit] for number, unit in re.findall(r"([\d.]+)(ms|s|m|h|d)", duration))
+
+
+def has_data():
+    return any(files for _, _, files in os.walk("/var/lib/baton"))
+
+
 def read_config():
     return json.loads((CONFIG_DIR / "config.json").read_bytes())
 
@@ -43,6 +53,11 @@ def read_status(module):
     """Returns the local node's status, and its own entry among the members. Without a response, there is no "id"."""
     status = json.loads(module.run_command(["baton", "status", "--json"])[1] or "{}")
     return status, next((node for node in status.get("nodes") or [] if node["id"] == status.get("id")), {})
+
+
+def find_problem(member, *reasons):
+    """Returns the text of the member's first problem with one of these reasons, or None."""
+    return next((problem["text"] for problem in member.get("problems", []) if problem["reason"] in reasons), None)
 
 
 def fsync(path):

@@ -103,7 +103,7 @@
         fail_msg: No machine in the inventory reports a leader. See TROUBLESHOOTING.md and RECOVERY.md.
         quiet: true
 
-# Only upgrade.yml replaces an installed package, because that must happen on one machine at a time.
+# Only upgrade.yml and rollback.yml replace an installed package, because that must happen one machine at a time.
 - name: Install the package
   ansible.builtin.include_tasks: package.yml
   vars: {baton_current_version: "{{ baton_sponsors | map(attribute='version') | first | default('') }}"}

@@ -14,9 +14,9 @@
       set -eo pipefail
       deb={{ baton_cached_package }} source={{ baton_package | quote }} current={{ baton_current_version | quote }}
       version=$(dpkg-deb --field $deb Version)
-      if ! {{ baton_allow_downgrade | bool | lower }} && dpkg --compare-versions "$version" lt "$current"; then
-        echo "$source has version $version, but the cluster runs $current." \
-          "If you intend to downgrade, add -e baton_allow_downgrade=true." >&2
+      if dpkg --compare-versions "$version" lt "$current"; then
+        echo "$source has version $version, but the cluster runs $current. To roll back, run rollback.yml." >&2
+        rm $deb # check mode takes the copy for the installed package
         exit 1
       fi
       dpkg --install --skip-same-version $deb

@@ -1,6 +1,7 @@
 ---
-# Restarts one node, and waits until it is healthy. The play must have `serial: 1`. With baton_roll set to "upgrade",
-# the package is installed first, and the node restarts only if necessary.
+# Restarts one node, and waits until it is healthy. The play must have `serial: 1`. With baton_roll set to "upgrade" or
+# "rollback", the package is installed first, and the node restarts only if necessary. A rollback accepts any version,
+# and neither asks whether the cluster can spare a member nor requires it to become healthy.
 - name: Inspect the node
   baton_info:
   register: baton_node
@@ -10,14 +11,15 @@
     msg: "{{ inventory_hostname }} has no node. Set it up with site.yml, add.yml or replace.yml."
   when: not baton_node.configured
 
-- name: Upgrade the package
+- name: Replace the package
   ansible.builtin.include_tasks: package.yml
-  vars: {baton_current_version: "{{ baton_node.version }}"}
-  when: baton_roll == 'upgrade'
+  vars: {baton_current_version: "{{ baton_node.version if baton_roll == 'upgrade' else '' }}"}
+  when: baton_roll != 'restart'
 
 - name: Restart the node, and check it
   baton_service:
     restart: "{{ baton_roll == 'restart' or (baton_copy if ansible_check_mode else baton_dpkg) is changed }}"
+    rollback: "{{ baton_roll == 'rollback' and not baton_node.replica }}"
     wait: "{{ baton_wait }}"
 
 - name: Update the node's list of peers
