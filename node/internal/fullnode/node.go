@@ -328,10 +328,14 @@ func (n *Node) Go(tasks ...func(context.Context)) {
 
 // StartTasks starts repair, catch-up, the health monitor and the services. Call it before Run. Unlike the other tasks,
 // the services stop as soon as ctx is canceled, so that a bridge submitter does not start a payment while the node is
-// shutting down.
+// shutting down. An index keeps running, because the queries that arrive during [Node.Drain] wait for it.
 func (n *Node) StartTasks(ctx context.Context) {
 	n.Go(n.Repairer.Run, n.Scrubber.Run, n.Installer.Run, n.Backfill.Run, n.watchHistory, n.runMonitor)
 	for _, s := range n.services {
+		if _, isIndex := s.(server.Index); isIndex {
+			n.Go(s.Run)
+			continue
+		}
 		n.Go(func(task context.Context) {
 			task, cancel := context.WithCancel(task)
 			defer cancel()
@@ -343,7 +347,7 @@ func (n *Node) StartTasks(ctx context.Context) {
 
 // Run starts the servers and blocks until ctx is canceled, in which case it returns nil. If the node has to stop, it
 // returns execution.ErrStateCorrupt or the error of the component that failed. Either way, all components keep running
-// until Drain and Stop are called.
+// until CloseServers and Stop are called.
 func (n *Node) Run(ctx context.Context) error {
 	if err := n.startServers(ctx); err != nil {
 		if ctx.Err() != nil {
@@ -424,12 +428,38 @@ func (n *Node) handleSync(w http.ResponseWriter, r *http.Request) {
 	n.Sync.ServeHTTP(w, r)
 }
 
-// DrainTimeout is how long a stopping node waits for in-flight client requests to finish.
-const DrainTimeout = 3 * time.Second
+// CloseTimeout is how long a stopping node lets its last responses reach their clients; see [Node.CloseServers].
+const CloseTimeout = 3 * time.Second
 
-// Drain gracefully shuts down the API and the admin socket. Requests that are still running when ctx is done are
-// aborted.
-func (n *Node) Drain(ctx context.Context) (err error) {
+// Drain makes the node report that it is not ready, and lets it finish the requests that it has accepted. It then calls
+// the functions in rest, which wait for any other accepted work. All of this ends after [server.DrainTimeout], or as
+// soon as a component fails.
+func (n *Node) Drain(ctx context.Context, rest ...func(context.Context)) {
+	ctx, cancel := context.WithTimeout(ctx, server.DrainTimeout)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel()
+	watching.Go(func() {
+		if err := n.Wait(ctx); err != nil {
+			n.cfg.Logger.Error().Err(err).Msg("node failed during shutdown")
+			cancel()
+		}
+	})
+	n.server.Drain(ctx)
+	for _, drain := range rest {
+		drain(ctx)
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		n.cfg.Logger.Warn().Stringer("timeout", server.DrainTimeout).
+			Msg("shutting down with unfinished requests or transactions")
+	}
+}
+
+// Draining reports whether [Node.Drain] has been called.
+func (n *Node) Draining() bool { return n.server.Draining() }
+
+// CloseServers shuts down the API and the admin socket. Requests that are still running when ctx is done are aborted.
+func (n *Node) CloseServers(ctx context.Context) (err error) {
 	for _, late := range []error{n.server.Shutdown(ctx), n.admin.Shutdown(ctx)} {
 		if !errors.Is(late, ctx.Err()) {
 			err = errors.Join(err, late)

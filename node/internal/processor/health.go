@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/raftify/core"
 )
 
@@ -112,6 +113,9 @@ func (n *Node) healthSnapshot() *health.Snapshot {
 // requests, and it keeps up with the leader's blocks. It ignores problems that all nodes may share, such as full disks,
 // because a load balancer would then drop every node although reads still work.
 func (n *Node) Ready() error {
+	if n.fullNode.Draining() {
+		return server.ErrShuttingDown
+	}
 	v := n.view.Load()
 	problems := n.fullNode.Monitor.Problems()
 	if p, frozen := health.DetectStuckLoop(n.raft.LoopAge(), n.detector.ElectionTimeout); frozen {

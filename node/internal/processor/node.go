@@ -154,7 +154,8 @@ func (n *Node) CheckRestart(cfg Config) error {
 	return next.keys.CheckConfiguredKey(st.Signers(), st.Height())
 }
 
-// Run runs the node until ctx is canceled. It then transfers leadership, closes all components and returns nil.
+// Run runs the node until ctx is canceled. It then transfers leadership, finishes the requests that it has accepted,
+// closes all components and returns nil.
 //
 // Run returns an error if the node had to stop by itself. A failed write is neither acknowledged nor retried (PROTOCOL
 // R24). If Run or New returns recovery.ErrHalted, the caller should run a recovery.HaltedNode and then create a new
@@ -197,29 +198,30 @@ func (n *Node) Run(ctx context.Context) error {
 	graceful := err == nil || errors.Is(err, execution.ErrStateCorrupt)
 	intact := errors.Is(err, driver.ErrStaleDir) || errors.Is(err, fullnode.ErrKilled) ||
 		errors.Is(err, recovery.ErrHalted) || errors.Is(err, recovery.ErrForeignImport)
-	err = errors.Join(err, n.shutdown(context.WithoutCancel(ctx), graceful))
+	ctx = context.WithoutCancel(ctx)
+	if graceful {
+		n.transferLeadership(ctx)
+		n.refuseLeadership(ctx)
+	}
+	if err == nil { // a node that has failed cannot finish any transaction
+		n.fullNode.Drain(ctx, n.submit.Drain)
+	}
+	err = errors.Join(err, n.shutdown(ctx))
 	if graceful || intact { // otherwise the store itself may have failed
 		err = errors.Join(err, n.store.Close())
 	}
 	return err
 }
 
-// shutdown stops the components, starting with those that face clients. If graceful is set, it first transfers
-// leadership. That step is skipped after a failure.
-func (n *Node) shutdown(ctx context.Context, graceful bool) error {
-	if graceful {
-		n.transferLeadership(ctx)
-	}
-	drain, cancel := context.WithTimeout(ctx, fullnode.DrainTimeout)
+// shutdown stops the components, starting with those that face clients.
+func (n *Node) shutdown(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, fullnode.CloseTimeout)
 	defer cancel()
-	if graceful {
-		n.health.RefuseLeadership(drain)
-	}
 
 	// Respond to waiting clients before closing the API.
 	n.fullNode.Events.Close()
 	n.submit.Stop()
-	err := n.fullNode.Drain(drain)
+	err := n.fullNode.CloseServers(ctx)
 
 	// The components stop when their context is canceled. None of them waits for the owner loop.
 	err = errors.Join(err, n.fullNode.Stop(n.raft, n.fullNode.Sync, n.link, n.submit))
@@ -239,6 +241,13 @@ func (n *Node) transferLeadership(ctx context.Context) {
 	if err := n.raft.Transfer(ctx, ""); err != nil {
 		n.log.Warn().Err(err).Msg("failed to transfer leadership before shutdown")
 	}
+}
+
+// refuseLeadership prevents this node from being elected again. It does not wait long for an owner loop that is stuck.
+func (n *Node) refuseLeadership(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	n.health.RefuseLeadership(ctx)
 }
 
 // Close closes a node that was never run.

@@ -2,6 +2,8 @@ package submit
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -171,6 +173,21 @@ func New(cfg Config) *Tracker {
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.accepting, t.stopAccepting = context.WithCancel(context.Background())
 	return t
+}
+
+// Drain waits until the transactions that are pending now have an outcome, or until ctx is done. They include
+// transactions that were submitted with [api.WaitAccepted], for which no client is waiting.
+func (t *Tracker) Drain(ctx context.Context) {
+	t.mu.Lock()
+	pending := slices.Collect(maps.Values(t.pending))
+	t.mu.Unlock()
+	for _, p := range pending {
+		select {
+		case <-p.done:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // Stop fails all pending transactions, so that their clients get a response, and refuses new transactions.

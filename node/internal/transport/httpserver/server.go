@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -26,9 +27,11 @@ type Timeouts struct {
 // Server is an HTTP server that runs on a [fairshare.Listener] and limits the time and memory used by each connection.
 // Call [Server.Start] once, and then [Server.Shutdown].
 type Server struct {
-	http    *http.Server
-	failed  chan error
-	serving sync.WaitGroup
+	http     *http.Server
+	listener net.Listener // nil before Start
+	closed   atomic.Bool  // set by StopListening
+	failed   chan error
+	serving  sync.WaitGroup
 }
 
 // New returns a Server that has not been started yet. It logs connection errors through [ErrorLog].
@@ -45,19 +48,31 @@ func New(handler http.Handler, t Timeouts, maxHeaderBytes int, log zerolog.Logge
 
 // Start serves connections from l in the background, using TLS if config is not nil.
 func (s *Server) Start(l *fairshare.Listener, config *tls.Config) {
+	s.listener = l
 	s.http.ConnState = l.ConnState
 	var in net.Listener = l
 	if config != nil {
 		in = tls.NewListener(l, config)
 	}
 	s.serving.Go(func() {
-		if err := s.http.Serve(in); !errors.Is(err, http.ErrServerClosed) {
+		if err := s.http.Serve(in); !errors.Is(err, http.ErrServerClosed) && !s.closed.Load() {
 			s.failed <- fmt.Errorf("serve on %s: %w", l.Addr(), err)
 		}
 	})
 }
 
-// Failed returns a channel that receives an error if the server stops for any reason other than [Server.Shutdown].
+// StopListening closes the listener. Unlike [Server.Shutdown], it keeps serving the open connections, including the
+// idle ones.
+func (s *Server) StopListening() {
+	if s.listener == nil {
+		return
+	}
+	s.closed.Store(true)
+	_ = s.listener.Close() // fails only if it is already closed
+	s.serving.Wait()
+}
+
+// Failed returns a channel that receives an error if the server stops without being asked to.
 func (s *Server) Failed() <-chan error { return s.failed }
 
 // Shutdown stops listening and waits for in-flight requests to finish. If ctx is done first, it closes the remaining
