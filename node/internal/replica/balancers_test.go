@@ -144,6 +144,9 @@ func TestBalancersKeepASnapshotOnOneReplica(t *testing.T) {
 	}
 }
 
+// readyBody is the response of a fake replica to a health check.
+const readyBody = `{"status":"ready"}`
+
 func serves(url string) bool {
 	resp, err := http.Get(url + "/readyz") //nolint:noctx // polls this test's own server
 	if err != nil {
@@ -168,6 +171,7 @@ func TestBalancersRepeatNoTransaction(t *testing.T) {
 			for i := range addrs {
 				replica := httptest.NewServer(http.HandlerFunc(func(resp http.ResponseWriter, r *http.Request) {
 					if r.Method != http.MethodPost {
+						_, _ = io.WriteString(resp, readyBody)
 						return
 					}
 					if posts.Add(1) == 1 {
@@ -210,14 +214,16 @@ func TestHAProxyEndsRequestsOfASilentReplica(t *testing.T) {
 	var addrs [2]string
 	for i := range addrs {
 		var dead atomic.Bool
-		replica := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		replica := httptest.NewServer(http.HandlerFunc(func(resp http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodPost {
 				posts.Add(1)
 				dead.Store(true)
 			}
 			if dead.Load() {
 				<-t.Context().Done()
+				return
 			}
+			_, _ = io.WriteString(resp, readyBody)
 		}))
 		t.Cleanup(replica.Close)
 		addrs[i] = replica.Listener.Addr().String()
