@@ -10,6 +10,25 @@ type Upgrade struct {
 	Proposal     *UpgradeProposal `json:"proposal"` // null if no upgrade is pending
 	// Migration is set only while the current version is migrating the state over multiple blocks.
 	Migration *Migration `json:"migration,omitempty"`
+	// OutdatedReplicas lists the replicas, including indexers and bridge roles, that have reported within the last
+	// minute and lack the proposed version. If no version is proposed, it lists the replicas that an earlier upgrade
+	// has left behind. The switch does not wait for them.
+	OutdatedReplicas []Replica `json:"outdated_replicas,omitempty"`
+	// TooManyReplicas is true if OutdatedReplicas may be incomplete, because a processor has had to drop reports.
+	TooManyReplicas bool `json:"too_many_replicas,omitempty"`
+}
+
+// Replica is the latest report from a replica about its binary. Anyone who can reach sync.listen with the monitor scope
+// can send such a report.
+type Replica struct {
+	ID   string `json:"id"`
+	Addr string `json:"addr"` // IP address
+	// Via is the IP address of the replica that relayed the report, or empty if the report was sent directly.
+	Via string `json:"via,omitempty"`
+	// CodeVersions lists the latest application versions that the replica's binary contains.
+	CodeVersions []string `json:"code_versions"`
+	// ReportAgeMs is how many milliseconds ago the replica sent the report.
+	ReportAgeMs int64 `json:"report_age_ms"`
 }
 
 // Migration reports the progress of a migration of the application's state.

@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/internal/operator"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
+	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pkg/progress"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
@@ -59,11 +60,13 @@ func newUpgradeProposeCmd(p *cmdutil.Program) *cobra.Command {
 		wait  time.Duration
 	)
 	cmd := &cobra.Command{
-		Use:   "propose --to VERSION [--wait 1m] [--force]",
+		Use:   "propose --to VERSION [--wait 1m] [--force] [--ignore-replicas]",
 		Short: "Propose an upgrade to another application version", Args: cobra.NoArgs,
 		Long: "propose asks the chain to switch to another application version. The switch happens without\n" +
 			"stopping any node, as soon as every voter runs a binary that contains the version and the chain's\n" +
 			"listeners or approvers, if it has any, have confirmed it.\n\n" +
+			"The switch does not wait for replicas, indexers and bridge roles, so propose refuses a version\n" +
+			"that any of them lacks. It checks those that have reported to a processor within the last minute.\n\n" +
 			"With --wait, the command returns once the chain runs the new version. If the wait times out, the\n" +
 			"command fails but the proposal remains pending.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -92,6 +95,8 @@ func newUpgradeProposeCmd(p *cmdutil.Program) *cobra.Command {
 		"how long to wait until the chain runs the version (default: return when it is proposed)")
 	cmd.Flags().BoolVar(&req.Force, "force", false,
 		"switch as soon as a majority of the voters has the version; the others stall until they are updated")
+	cmd.Flags().BoolVar(&req.IgnoreReplicas, "ignore-replicas", false,
+		"propose even if replicas, indexers or bridge roles lack the version; they stall until they are updated")
 	return cmdutil.Signing(cmdutil.WithProgress(cmd))
 }
 
@@ -183,8 +188,8 @@ func (f *TxFlags) pendingProposal(ctx context.Context, version string) (*api.Upg
 // noUpgrade ends the upgrade status if there is no proposal.
 const noUpgrade = "no upgrade is pending"
 
-// describeUpgrade formats the chain's version history, followed by the pending proposal. If there is no proposal, the
-// last line is idle.
+// describeUpgrade formats the chain's version history, followed by the outdated replicas and the pending proposal. If
+// there is no proposal, the last line is idle.
 func describeUpgrade(u *api.Upgrade, idle string) string {
 	var out strings.Builder
 	line := func(format string, args ...any) { out.WriteString(fmt.Sprintf(format, args...) + "\n") }
@@ -201,7 +206,16 @@ func describeUpgrade(u *api.Upgrade, idle string) string {
 			line("  the next step failed and will be retried: %s", m.Problem)
 		}
 	}
-	p := u.Proposal
+	p, required := u.Proposal, u.ChainVersion
+	if p != nil {
+		required = p.Version
+	}
+	for _, r := range u.OutdatedReplicas {
+		line("%s", health.FormatOutdatedReplica(r, required))
+	}
+	if u.TooManyReplicas {
+		line("%s", health.TooManyReplicas)
+	}
 	if p == nil {
 		line("%s", idle)
 		return out.String()

@@ -540,7 +540,14 @@ func TestMistakesInTheStatus(t *testing.T) {
 		c.ok(n.Start())
 		c.allHave(c.pays())
 	}
-	c.command(c.processors[0], "upgrade", "propose", "--to", "oops-2")
+	c.await("the proposal", func() (bool, error) { // c.command would not tolerate the warning about the indexer
+		code, _, stderr := c.program.run(t, "upgrade", "propose", "--to", "oops-2", "--ignore-replicas", "--config",
+			c.processors[0].Config)
+		if code != 0 {
+			return false, errors.New(stderr)
+		}
+		return true, nil
+	})
 	c.shows(`the replica indexer1 .* lacks the application version`)
 
 	c.do("again")

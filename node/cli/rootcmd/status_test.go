@@ -204,14 +204,12 @@ func (n adminNode) UpgradeStatus(context.Context) (api.Upgrade, error) {
 	}, nil
 }
 
-func (n adminNode) ProposeUpgrade(_ context.Context, version string, _ bool) error {
-	if version == "b" {
-		return &api.Error{Status: http.StatusUnprocessableEntity, Code: api.CodeRejected, Message: "the chain runs b"}
+func (n adminNode) RequestUpgrade(_ context.Context, req adminapi.UpgradeRequest) ([]string, error) {
+	if req.Version == "b" {
+		return nil, &api.Error{Status: http.StatusUnprocessableEntity, Code: api.CodeRejected, Message: "the chain runs b"}
 	}
-	return nil
+	return nil, nil
 }
-
-func (n adminNode) UpgradeWarnings(string) []string { return nil }
 
 func (n adminNode) RehearseUpgrade(_ context.Context, req adminapi.RehearsalRequest) (adminapi.Rehearsal, error) {
 	return adminapi.Rehearsal{

@@ -134,6 +134,50 @@ func TestNewReplicaWithoutTheFirstVersion(t *testing.T) {
 	replica.await(t, "shop-2", "block", "show", "latest")
 }
 
+// An operator follows the guide, but forgets a replica that serves the clients. The proposal is refused until the
+// replica has the new version, so that the replica keeps serving across the switch.
+func TestUpgradeLeavesNoReplicaBehind(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	payer := filepath.Join(t.TempDir(), "payer.json")
+	funds := strings.TrimSpace(mustSucceed(t, "key", "new", "--out", payer)) + "=100"
+	u := newUpgradeable(t, "--fund", funds, "--listeners", "1/1") // a proposal stays pending until it is confirmed
+	host, _, _ := strings.Cut(apiListen(t, u.conf), ":")
+	u.await(t, "", "config", "set", "sync.listen", host+":7003")
+	defer u.start(t, u.newer)()
+	replica := &upgradeable{newer: u.newer, conf: writeReplica(t, u.dir, host, clitest.UniqueHost())}
+	stop := replica.start(t, u.older)
+	propose := []string{"upgrade", "propose", "--to", "shop-2"}
+	const named, lacks = "replica replica1 at ", " lacks version shop-2: its binary contained only shop-1"
+
+	u.await(t, "is pending", append(propose, "--ignore-replicas")...)
+	u.await(t, lacks, "upgrade", "status")
+	replica.await(t, lacks, "upgrade", "status")
+	u.await(t, "no upgrade is pending", "upgrade", "cancel")
+	for _, flag := range []string{"--force=false", "--force"} {
+		code, stdout, stderr := u.newer.run(t, append(propose, flag, "--config", u.conf)...)
+		if code != 1 {
+			t.Fatalf("%s: status %d, %s%s; want a refusal", flag, code, stdout, stderr)
+		}
+		clitest.MustContain(t, stderr, named, lacks, "--ignore-replicas")
+	}
+	code, _, stderr := u.newer.run(t, append(propose, "--ignore-replicas", "--config", u.conf)...)
+	if code != 0 || !strings.Contains(stderr, "warning: "+named) {
+		t.Errorf("--ignore-replicas: status %d, %s; want a warning", code, stderr)
+	}
+	u.await(t, "no upgrade is pending", "upgrade", "cancel")
+
+	stop()
+	defer replica.start(t, u.newer)()
+	u.await(t, "is pending", propose...)
+	clitest.MustSucceed(t, u.newer, "upgrade", "confirm", "--to", "shop-2", "--api", at(host),
+		"--key", filepath.Join(u.dir, "listeners", "listener1.json"))
+	replica.await(t, `"chain_version": "shop-2"`, "block", "show", "latest", "--json")
+	clitest.MustSucceed(t, u.newer, "tx", "transfer", "--api", "http://"+apiListen(t, replica.conf), "--key", payer,
+		"--to", receiver, "--amount", "1")
+}
+
 // Every operator mistake during an upgrade produces a one-line error that says what to do, and changes nothing.
 func TestUpgradeMistakes(t *testing.T) {
 	if testing.Short() {

@@ -16,6 +16,7 @@
 //   - [KeyRotation] rotates the processor key.
 //   - [UpgradeCoordinator] switches the chain to another code version.
 //   - [UpgradeProposer] proposes the code version set in upgrade.to.
+//   - [ReplicaTracker] remembers which code versions the replicas have reported.
 //   - [BackupTracker] tracks the last backup, and which blocks must not be pruned before the next backup.
 //
 // Only [PeersFile] and the record in [BackupTracker] are persisted.

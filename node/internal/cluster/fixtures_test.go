@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"crypto/ed25519"
+	"encoding/json"
 	"fmt"
 	"sync"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/pkg/pubsub"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -115,6 +117,7 @@ type upgradeNode struct {
 	st        *statemachine.State
 	view      replication.View
 	responses trials
+	replicas  []adminapi.ReplicaList // the response of each member
 	onTrial   func()
 	switched  int // number of InitiateUpgrade calls for version 2
 	proposed  []string
@@ -124,7 +127,7 @@ type upgradeNode struct {
 func (u *upgradeNode) config(members core.Configuration) UpgradeConfig {
 	return UpgradeConfig{
 		ID: "n1", Election: &fakeElection{cfg: members}, View: viewOf(&u.view), Client: u.responses,
-		Chain: u, Engine: u, Proposer: u,
+		Chain: u, Engine: u, Members: u, Proposer: u,
 	}
 }
 
@@ -135,6 +138,14 @@ func (u *upgradeNode) TryMigrate(ctx context.Context, on replication.Ref, v stri
 		u.onTrial()
 	}
 	return u.responses.TryMigrate(ctx, "n1", on, v)
+}
+
+func (u *upgradeNode) Inspect(context.Context, adminapi.Topic) (all []adminapi.Inspection) {
+	for _, list := range u.replicas {
+		result, _ := json.Marshal(list) // cannot fail for this type
+		all = append(all, adminapi.Inspection{Result: result})
+	}
+	return all
 }
 
 func (u *upgradeNode) InitiateUpgrade(p *statemachine.Proposal) {

@@ -42,6 +42,7 @@ type UpgradeConfig struct {
 	Chain    interface{ State() *statemachine.State } // *execution.FinalChain
 	Engine   Engine
 	Client   MigrationTester
+	Members  MemberInspector
 	Proposer Proposer
 	Logger   zerolog.Logger
 }
@@ -198,9 +199,20 @@ func (u *UpgradeCoordinator) runTrial(
 }
 
 // Status returns the chain's version history and the pending proposal, if any. It queries all members to find out
-// whether they are ready.
+// whether they are ready, and which replicas are outdated.
 func (u *UpgradeCoordinator) Status(ctx context.Context) api.Upgrade {
 	st := u.cfg.Chain.State()
+	var out api.Upgrade
+	var wg sync.WaitGroup // both queries may wait for the same unresponsive member
+	wg.Go(func() { out = u.memberStatus(ctx, st) })
+	outdated, tooMany := u.outdatedReplicas(ctx, st)
+	wg.Wait()
+	out.OutdatedReplicas, out.TooManyReplicas = outdated, tooMany
+	return out
+}
+
+// memberStatus is like [UpgradeCoordinator.Status], but omits the replicas.
+func (u *UpgradeCoordinator) memberStatus(ctx context.Context, st *statemachine.State) api.Upgrade {
 	out := api.Upgrade{ChainVersion: st.ChainVersion()}
 	for _, v := range st.Versions() {
 		out.Versions = append(out.Versions, api.VersionRange(v))

@@ -50,6 +50,7 @@ type Node struct {
 	Leaders  *cluster.LeaderHistory
 	Metrics  *prometheus.Registry
 	Monitor  *health.Monitor
+	Replicas cluster.ReplicaTracker // the replicas that report to this node
 	// Fingerprints caches the result of Executor.Fingerprints.
 	Fingerprints map[string]string
 
@@ -403,6 +404,7 @@ func (n *Node) serveReaders(ctx context.Context) error {
 	}
 	listening := ln.Addr()
 	n.readersAddr.Store(&listening)
+	n.Replicas.ExpectReports(ReportInterval + ReportTimeout)
 	mux := http.NewServeMux()
 	mux.Handle("/", n.server.Protect(settings.ScopeRead, http.HandlerFunc(n.handleSync)))
 	mux.Handle("POST "+ReportPath, n.server.Protect(settings.ScopeMonitor, http.HandlerFunc(n.handleReport)))

@@ -54,6 +54,8 @@ func (p peerHandler) InspectLocal(ctx context.Context, topic adminapi.Topic) (an
 		return n.diagnostics(ctx), nil
 	case adminapi.TopicSettings:
 		return n.settings(), nil
+	case adminapi.TopicReplicas:
+		return n.fullNode.Replicas.List(), nil
 	}
 	return nil, fmt.Errorf("this binary does not support the inspection topic %.32q", topic)
 }

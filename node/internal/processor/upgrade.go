@@ -3,6 +3,7 @@ package processor
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
@@ -49,34 +50,47 @@ func (n *Node) checkStalledUpgrade() error {
 func (n *Node) SetUpgradeTo(version string) { n.upgradeProposer.SetTarget(version) }
 
 // ProposeUpgrade proposes switching the chain to another code version, and returns once the proposal is final. It
-// returns an [api.Error] if no node has the code for that version, or if the chain rejects the version. The switch
-// happens later, when the listeners or approvers have confirmed it and all voters have the code. With force, a
-// majority of the voters is enough.
+// returns an [api.Error] if no node has the code for that version, or if the chain rejects the version. Replicas that
+// lack the version cause only a warning in the log. The switch happens later, when the listeners or approvers have
+// confirmed it and all voters have the code. With force, a majority of the voters is enough.
 func (n *Node) ProposeUpgrade(ctx context.Context, version string, force bool) error {
-	if err := chain.CheckVersion(version); err != nil {
-		return apierror.Malformed(err.Error())
-	}
-	if err := n.checkStalledUpgrade(); err != nil {
-		return err
-	}
-	if reason := n.finals.State().VersionProblem(version); reason != "" {
-		return apierror.Rejected(reason)
-	}
-	if err := n.upgrades.CheckProposal(ctx, version); err != nil {
-		return apierror.Rejected(err.Error())
-	}
-	// an automatic proposal (Config.UpgradeTo) has no CLI to print these
-	for _, warning := range n.UpgradeWarnings(version) {
-		n.log.Warn().Str("version", version).Str("warning", warning).Msg("proposing a version despite a warning")
-	}
-	return n.submitUpgrade(ctx, statemachine.UpgradeMessage{
-		Type: statemachine.ProposeUpgrade, Version: version, Force: force,
-	})
+	_, err := n.RequestUpgrade(ctx, adminapi.UpgradeRequest{Version: version, Force: force, IgnoreReplicas: true})
+	return err
 }
 
-// UpgradeWarnings implements server.Upgrader.
-func (n *Node) UpgradeWarnings(version string) []string {
-	return n.ex.UpgradeWarnings(n.finals.State(), version)
+// RequestUpgrade implements server.Upgrader.
+func (n *Node) RequestUpgrade(ctx context.Context, req adminapi.UpgradeRequest) (warnings []string, err error) {
+	if err := chain.CheckVersion(req.Version); err != nil {
+		return nil, apierror.Malformed(err.Error())
+	}
+	if err := n.checkStalledUpgrade(); err != nil {
+		return nil, err
+	}
+	if reason := n.finals.State().VersionProblem(req.Version); reason != "" {
+		return nil, apierror.Rejected(reason)
+	}
+	if err := n.upgrades.CheckProposal(ctx, req.Version); err != nil {
+		return nil, apierror.Rejected(err.Error())
+	}
+	outdated, err := n.upgrades.ReplicaProblems(ctx, req.Version)
+	if err != nil {
+		return nil, apierror.Unavailable(err.Error())
+	}
+	// An operator repeats a pending proposal to add --force. A forged report must not prevent that (PROTOCOL U15).
+	st := n.finals.State()
+	pending := st.Proposal() != nil && st.Proposal().Version == req.Version
+	if len(outdated) > 0 && !req.IgnoreReplicas && !pending {
+		return nil, apierror.Rejected(fmt.Sprintf("%s was not proposed, because replicas stop at the switch unless "+
+			"they have that version: upgrade them first, or add --ignore-replicas; %s", req.Version,
+			strings.Join(outdated, "; ")))
+	}
+	warnings = append(n.ex.UpgradeWarnings(st, req.Version), outdated...)
+	for _, warning := range warnings { // an automatic proposal has no CLI to print them
+		n.log.Warn().Str("version", req.Version).Str("warning", warning).Msg("proposing a version despite a warning")
+	}
+	return warnings, n.submitUpgrade(ctx, statemachine.UpgradeMessage{
+		Type: statemachine.ProposeUpgrade, Version: req.Version, Force: req.Force,
+	})
 }
 
 // RehearseUpgrade implements server.Upgrader. A rehearsal on the leader would slow down clients, so the leader

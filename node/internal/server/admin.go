@@ -252,9 +252,7 @@ func (a *Admin) postUpgrade(w http.ResponseWriter, r *http.Request) error {
 	case a.backend.Upgrader == nil:
 		err = notMemberError()
 	case req.Op == adminapi.UpgradePropose:
-		// Collect the warnings before proposing, because the chain may switch to the new version immediately.
-		result.Warnings = a.backend.UpgradeWarnings(req.Version)
-		err = a.backend.ProposeUpgrade(ctx, req.Version, req.Force)
+		result.Warnings, err = a.backend.RequestUpgrade(ctx, req)
 	default:
 		err = a.backend.CancelUpgrade(ctx)
 	}

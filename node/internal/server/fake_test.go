@@ -347,15 +347,13 @@ func (b *backend) UpgradeStatus(context.Context) (api.Upgrade, error) {
 	return api.Upgrade{ChainVersion: "1", Proposal: b.proposal}, nil
 }
 
-func (b *backend) ProposeUpgrade(_ context.Context, version string, force bool) error {
-	if version == "1" {
-		return apierror.Rejected("the chain runs 1")
+func (b *backend) RequestUpgrade(_ context.Context, req adminapi.UpgradeRequest) ([]string, error) {
+	if req.Version == "1" {
+		return nil, apierror.Rejected("the chain runs 1")
 	}
-	b.proposal = &api.UpgradeProposal{Version: version, Force: force}
-	return nil
+	b.proposal = &api.UpgradeProposal{Version: req.Version, Force: req.Force}
+	return nil, nil
 }
-
-func (b *backend) UpgradeWarnings(string) []string { return nil }
 
 func (b *backend) RehearseUpgrade(_ context.Context, req adminapi.RehearsalRequest) (adminapi.Rehearsal, error) {
 	if req.Version == "1" {

@@ -15,6 +15,7 @@ const (
 	TopicHistory     Topic = "history"     // a list of [HistoryEntry]
 	TopicDiagnostics Topic = "diagnostics" // a [Diagnostics]
 	TopicSettings    Topic = "settings"    // [Settings]
+	TopicReplicas    Topic = "replicas"    // a [ReplicaList]
 )
 
 // Inspection contains one member's response for a [Topic], or the error that prevented a response.

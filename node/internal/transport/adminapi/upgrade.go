@@ -18,6 +18,17 @@ type UpgradeRequest struct {
 	// Force makes a proposed upgrade proceed as soon as a majority of the voters is ready, without waiting for the
 	// remaining nodes.
 	Force bool `json:"force,omitempty"`
+	// IgnoreReplicas proposes the version even if some replicas lack it.
+	IgnoreReplicas bool `json:"ignore_replicas,omitempty"`
+}
+
+// ReplicaList lists the replicas that have recently reported to a node.
+type ReplicaList struct {
+	Replicas []api.Replica `json:"replicas,omitempty"`
+	// Overflow is true if the node has recently dropped a report, because the list was full.
+	Overflow bool `json:"overflow,omitempty"`
+	// WarmupMs is how many more milliseconds the running replicas may need to report to a node that has just started.
+	WarmupMs int64 `json:"warmup_ms,omitempty"`
 }
 
 // UpgradeResult is the response to POST /upgrade on the admin socket.

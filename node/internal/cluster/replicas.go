@@ -1,0 +1,98 @@
+package cluster
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
+)
+
+const (
+	// replicaTTL is how long a replica is remembered after its last report, so that a restart does not hide it.
+	replicaTTL = time.Minute
+	// maxReplicas is how many replicas a node remembers. It equals the connection limit of sync.listen.
+	maxReplicas = 256
+)
+
+// replicaKey identifies a replica. The ID alone does not, because copies of a replica may share one config. The key
+// also contains the address that the report came from, so a client on another machine cannot overwrite the report.
+type replicaKey struct{ id, addr, via string }
+
+func replicaKeyOf(r api.Replica) replicaKey { return replicaKey{r.ID, r.Addr, r.Via} }
+
+func compareReplicas(a, b api.Replica) int {
+	return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Addr, b.Addr), cmp.Compare(a.Via, b.Via))
+}
+
+// trackedReplica is the latest report from one replica.
+type trackedReplica struct {
+	versions []string
+	at       time.Time
+}
+
+// ReplicaTracker remembers which application versions the replicas have recently reported to this node. The zero value
+// is ready to use, and is safe for concurrent use.
+type ReplicaTracker struct {
+	mu            sync.Mutex
+	replicas      map[replicaKey]trackedReplica
+	overflowUntil time.Time // when the last dropped report would have expired
+	warmUntil     time.Time // see ExpectReports
+}
+
+// ExpectReports records that the node has just started to accept reports, and that the running replicas may take up to
+// d to send their first report.
+func (t *ReplicaTracker) ExpectReports(d time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.warmUntil = time.Now().Add(d)
+}
+
+// Record stores a replica's report, unless a newer report is already stored. If the tracker is full, it drops reports
+// from unknown replicas, so that a flood of forged reports cannot evict a real replica.
+func (t *ReplicaTracker) Record(r api.Replica) {
+	if r.ReportAgeMs < 0 || r.ReportAgeMs >= replicaTTL.Milliseconds() {
+		return
+	}
+	now, key := time.Now(), replicaKeyOf(r)
+	at := now.Add(-time.Duration(r.ReportAgeMs) * time.Millisecond)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.expire(now)
+	if t.replicas == nil {
+		t.replicas = map[replicaKey]trackedReplica{}
+	}
+	switch old, known := t.replicas[key]; {
+	case !known && len(t.replicas) >= maxReplicas:
+		t.overflowUntil = now.Add(replicaTTL)
+	case !at.Before(old.at):
+		t.replicas[key] = trackedReplica{versions: r.CodeVersions, at: at}
+	}
+}
+
+func (t *ReplicaTracker) expire(now time.Time) {
+	maps.DeleteFunc(t.replicas, func(_ replicaKey, r trackedReplica) bool { return now.Sub(r.at) >= replicaTTL })
+}
+
+// List returns the replicas that have reported within the last [replicaTTL], sorted by ID.
+func (t *ReplicaTracker) List() adminapi.ReplicaList {
+	now := time.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.expire(now)
+	list := adminapi.ReplicaList{Overflow: now.Before(t.overflowUntil)}
+	if now.Before(t.warmUntil) {
+		list.WarmupMs = t.warmUntil.Sub(now).Milliseconds()
+	}
+	for key, r := range t.replicas {
+		list.Replicas = append(list.Replicas, api.Replica{
+			ID: key.id, Addr: key.addr, Via: key.via, CodeVersions: r.versions,
+			ReportAgeMs: now.Sub(r.at).Milliseconds(),
+		})
+	}
+	slices.SortFunc(list.Replicas, compareReplicas)
+	return list
+}
