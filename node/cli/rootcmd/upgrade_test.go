@@ -7,12 +7,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cli/clitest"
+	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 // upgradeable is a single-node chain that started with version shop-1. The newer program also contains shop-2.
@@ -176,6 +178,21 @@ func TestUpgradeLeavesNoReplicaBehind(t *testing.T) {
 	replica.await(t, `"chain_version": "shop-2"`, "block", "show", "latest", "--json")
 	clitest.MustSucceed(t, u.newer, "tx", "transfer", "--api", "http://"+apiListen(t, replica.conf), "--key", payer,
 		"--to", receiver, "--amount", "1")
+}
+
+// Listeners and approvers are replicas, and the guide changes their upgrade.to setting without a restart.
+func TestReplicaReloadsUpgradeTo(t *testing.T) {
+	u := newUpgradeable(t)
+	host, _, _ := strings.Cut(apiListen(t, u.conf), ":")
+	replica := &upgradeable{newer: u.newer, conf: writeReplica(t, u.dir, host, clitest.UniqueHost())}
+	defer replica.start(t, u.newer)()
+	replica.await(t, "nothing changed", "reload")
+	clitest.MustSucceed(t, u.newer, "config", "set", "--config", replica.conf, "upgrade.to", "shop-2")
+	var done adminapi.ReloadResult
+	clitest.ReadJSON(t, clitest.MustSucceed(t, u.newer, "reload", "--config", replica.conf, "--json"), &done)
+	if !slices.Equal(done.Changed, []string{"upgrade.to"}) {
+		t.Errorf("reloaded %+v, want upgrade.to to take effect", done)
+	}
 }
 
 // Every operator mistake during an upgrade produces a one-line error that says what to do, and changes nothing.

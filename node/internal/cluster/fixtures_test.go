@@ -119,7 +119,8 @@ type upgradeNode struct {
 	responses trials
 	replicas  []adminapi.ReplicaList // the response of each member
 	onTrial   func()
-	switched  int // number of InitiateUpgrade calls for version 2
+	switched  int    // number of InitiateUpgrade calls for version 2
+	to        string // the value of upgrade.to
 	proposed  []string
 	refusal   error // returned by ProposeUpgrade
 }
@@ -153,6 +154,8 @@ func (u *upgradeNode) InitiateUpgrade(p *statemachine.Proposal) {
 		u.switched++
 	}
 }
+
+func (u *upgradeNode) UpgradeTo() string { return u.to }
 
 func (u *upgradeNode) ProposeUpgrade(_ context.Context, v string, _ bool) error {
 	u.proposed = append(u.proposed, v)

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/raftify/pkg/wait"
@@ -18,38 +17,28 @@ const (
 
 // Proposer proposes an upgrade and returns once the proposal is final. It is implemented by *processor.Node.
 type Proposer interface {
+	// UpgradeTo returns the current value of upgrade.to, which may be empty.
+	UpgradeTo() string
 	ProposeUpgrade(ctx context.Context, version string, force bool) error
 }
 
 // UpgradeProposer automatically proposes the code version in the upgrade.to setting while this node is the leader.
 type UpgradeProposer struct {
 	cfg    UpgradeConfig
-	to     atomic.Pointer[string]
 	logged string // the last problem that was logged
 }
 
-// NewUpgradeProposer returns an UpgradeProposer that proposes version to, or nothing if to is "". It does nothing until
-// Run is called.
-func NewUpgradeProposer(to string, cfg UpgradeConfig) *UpgradeProposer {
-	w := &UpgradeProposer{cfg: cfg}
-	w.SetTarget(to)
-	return w
-}
-
-// SetTarget changes the wanted version. It is safe for concurrent use.
-func (u *UpgradeProposer) SetTarget(to string) { u.to.Store(&to) }
-
-// Target returns the wanted version. It is safe for concurrent use.
-func (u *UpgradeProposer) Target() string { return *u.to.Load() }
+// NewUpgradeProposer returns an UpgradeProposer, which does nothing until Run is called.
+func NewUpgradeProposer(cfg UpgradeConfig) *UpgradeProposer { return &UpgradeProposer{cfg: cfg} }
 
 // Run periodically proposes the wanted version, if necessary, until ctx is canceled.
 func (u *UpgradeProposer) Run(ctx context.Context) {
 	start := time.Now()
 	for pause := proposeInterval; wait.Sleep(ctx, pause); {
 		pause = wait.UntilTick(start, proposeInterval)
-		if u.shouldPropose() {
+		if to := u.cfg.Proposer.UpgradeTo(); u.shouldPropose(to) {
 			pause = proposeInterval
-			if err := u.cfg.Proposer.ProposeUpgrade(ctx, u.Target(), false); err != nil && ctx.Err() == nil {
+			if err := u.cfg.Proposer.ProposeUpgrade(ctx, to, false); err != nil && ctx.Err() == nil {
 				pause = proposeRetryDelay
 				u.logProblem(err.Error())
 			}
@@ -58,8 +47,8 @@ func (u *UpgradeProposer) Run(ctx context.Context) {
 }
 
 // shouldPropose reports whether this node has to propose the wanted version now.
-func (u *UpgradeProposer) shouldPropose() bool {
-	to, st := u.Target(), u.cfg.Chain.State()
+func (u *UpgradeProposer) shouldPropose(to string) bool {
+	st := u.cfg.Chain.State()
 	if to == "" || to == st.ChainVersion() || !u.cfg.View.Load().Leading {
 		u.logged = ""
 		return false
@@ -82,6 +71,6 @@ func (u *UpgradeProposer) logProblem(reason string) {
 		return
 	}
 	u.logged = reason
-	u.cfg.Logger.Warn().Str("version", u.Target()).Str("reason", reason).
+	u.cfg.Logger.Warn().Str("version", u.cfg.Proposer.UpgradeTo()).Str("reason", reason).
 		Msg("cannot propose the version set in upgrade.to")
 }

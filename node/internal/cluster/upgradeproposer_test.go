@@ -42,11 +42,10 @@ func TestUpgradeProposer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log bytes.Buffer
-				n := &upgradeNode{st: c.st, view: replication.View{Leading: c.leads}, refusal: c.err}
+				n := &upgradeNode{st: c.st, to: c.to, view: replication.View{Leading: c.leads}, refusal: c.err}
 				cfg := n.config(core.Configuration{})
 				cfg.Logger = zerolog.New(&log)
-				w := NewUpgradeProposer("", cfg)
-				w.SetTarget(c.to)
+				w := NewUpgradeProposer(cfg)
 				ctx, cancel := context.WithTimeout(t.Context(), 10*proposeInterval+proposeInterval/2)
 				defer cancel()
 				w.Run(ctx)

@@ -161,6 +161,12 @@ func (b *Backend) SetCertificate(cert tls.Certificate) error {
 	return b.node.server.SetCertificate(cert)
 }
 
+// SetUpgradeTo changes [Config.UpgradeTo] on a running node.
+func (b *Backend) SetUpgradeTo(version string) { b.node.upgradeTo.Store(&version) }
+
+// UpgradeTo returns the current value of [Config.UpgradeTo].
+func (b *Backend) UpgradeTo() string { return *b.node.upgradeTo.Load() }
+
 // CheckExecuted returns nil if this node computed the final state at height h by executing the blocks itself (see
 // catchup.CheckExecuted).
 func (b *Backend) CheckExecuted(h block.Height) error {

@@ -66,6 +66,7 @@ type Node struct {
 	admin     *server.Admin
 	services  []Service
 
+	upgradeTo      atomic.Pointer[string] // see Backend.UpgradeTo
 	pendingRestart atomic.Pointer[[]string]
 	restartErr     atomic.Pointer[error] // see Backend.SetRestartError
 	checking       sync.Mutex            // held while Backend.CheckChain reads the store
@@ -125,6 +126,7 @@ func Open(cfg *Config, files FDLimits) (_ *Node, err error) {
 		started: make(chan struct{}), fatal: make(chan error, 1),
 	}
 	n.Backend = &Backend{node: n}
+	n.Backend.SetUpgradeTo(cfg.UpgradeTo)
 	n.Monitor = health.NewMonitor(cfg.Logger, n.Metrics)
 	if d := cfg.LastCrash; !d.Time.IsZero() {
 		n.Monitor.Note("", d.Problem(), time.Until(d.Time.Add(execution.ProblemTTL)))

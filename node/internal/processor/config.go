@@ -30,9 +30,6 @@ type Config struct {
 	// MetaDir stores rotated processor keys and the marker file that detects a stale copy of DataDir. If it is empty,
 	// neither is stored.
 	MetaDir string
-	// UpgradeTo is the code version that this node proposes while it is the leader, unless the chain already runs that
-	// version. If it is empty, the node proposes nothing. See SetUpgradeTo.
-	UpgradeTo string
 	// AppSection and AppKey are used by a [chain.Worker] or a [chain.Loader]. AppSection is the application's section
 	// of the config file, which the node does not interpret. AppKey signs the application's own transactions. Both may
 	// be nil.

@@ -46,9 +46,6 @@ func (n *Node) checkStalledUpgrade() error {
 	return nil
 }
 
-// SetUpgradeTo changes Config.UpgradeTo, the version that this node proposes automatically while it is the leader.
-func (n *Node) SetUpgradeTo(version string) { n.upgradeProposer.SetTarget(version) }
-
 // ProposeUpgrade proposes switching the chain to another code version, and returns once the proposal is final. It
 // returns an [api.Error] if no node has the code for that version, or if the chain rejects the version. Replicas that
 // lack the version cause only a warning in the log. The switch happens later, when the listeners or approvers have
@@ -112,7 +109,7 @@ func (n *Node) CancelUpgrade(ctx context.Context) error {
 	if err := n.checkStalledUpgrade(); err != nil {
 		return err
 	}
-	if p := n.finals.State().Proposal(); p != nil && p.Version == n.upgradeProposer.Target() {
+	if p := n.finals.State().Proposal(); p != nil && p.Version == n.UpgradeTo() {
 		return apierror.Rejected(fmt.Sprintf(
 			"upgrade.to is set to version %s, so the leader would propose it again: first change upgrade.to on all "+
 				"nodes and reload them", p.Version))

@@ -27,6 +27,7 @@ type Node interface {
 	SetRateLimit(perSecond, burst int)
 	SetTokens(tokens settings.Tokens)
 	SetCertificate(cert tls.Certificate) error
+	SetUpgradeTo(version string)
 	SetPendingRestart(changes []string)
 	SetRestartError(err error)
 	CheckChain(next *fullnode.Config) error
@@ -99,6 +100,9 @@ func (r *Reloader) Apply(n Node) (adminapi.ReloadResult, error) {
 	if d.markApplied("api.rate_limit", "api.rate_burst") {
 		n.SetRateLimit(c.API.RateLimit, c.API.RateBurst)
 	}
+	if d.markApplied("upgrade.to") {
+		n.SetUpgradeTo(c.Upgrade.To)
+	}
 	if d.markApplied("api.auth") {
 		n.SetTokens(next.Tokens)
 		r.files.Tokens = next.Tokens
@@ -147,9 +151,6 @@ func (r *Reloader) applyToProcessor(n *processor.Node, d *configDiff, next *conf
 	}
 	if d.markApplied("backup.recipient") {
 		n.SetBackupRecipient(cfg.BackupRecipient)
-	}
-	if d.markApplied("upgrade.to") {
-		n.SetUpgradeTo(cfg.UpgradeTo)
 	}
 	return nil
 }
