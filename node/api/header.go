@@ -24,6 +24,18 @@ type HeaderFields struct {
 	EventsHash block.Hash `json:"events_hash"`
 	Proposer   string     `json:"proposer"`
 	Term       uint64     `json:"term"`
+	// Layout is reserved, and absent in this release. A later release sets it to a positive number if the block or its
+	// proofs must be verified differently. A client that does not know the layout must not trust the block.
+	Layout int `json:"layout,omitempty"`
+}
+
+// CheckLayout returns [ErrUnknownLayout] if this release cannot verify the block. Call it before you hash the block
+// or decode its proofs, which would otherwise report a valid block as forged.
+func (h *HeaderFields) CheckLayout() error {
+	if h.Layout != 0 {
+		return fmt.Errorf("block %d has layout %d: %w", h.Height, h.Layout, ErrUnknownLayout)
+	}
+	return nil
 }
 
 // newHeaderFields returns the JSON form of h, without the transaction root and count.
@@ -58,8 +70,11 @@ func newHeader(h *block.Header) Header {
 }
 
 // Hash returns the block's hash. It returns [ErrBadBlock] if no block can have this header, for example because a
-// string is longer than [block.MaxStringBytes].
+// string is longer than [block.MaxStringBytes], and [ErrUnknownLayout] for a header from a later release.
 func (h *Header) Hash() (block.Hash, error) {
+	if err := h.CheckLayout(); err != nil {
+		return block.Hash{}, err
+	}
 	header := h.rawHeader()
 	header.TxRoot, header.TxCount = h.TxRoot, h.TxCount
 	// The hash covers only what the encoding preserves. For example, a header without a genesis hash is encoded without

@@ -90,6 +90,7 @@ func TestStateProofIsBound(t *testing.T) {
 		"proposer":      {func(p *StateProof) { p.Header.Proposer = "m" }, ErrBlockHash},
 		"long proposer": {func(p *StateProof) { p.Header.Proposer = string(make([]byte, 300)) }, ErrBadBlock},
 		"term":          {func(p *StateProof) { p.Header.Term++ }, ErrBlockHash},
+		"layout":        {func(p *StateProof) { p.Header.Layout = 3 }, ErrUnknownLayout},
 		"tx root":       {func(p *StateProof) { p.Header.TxRoot[0] ^= 1 }, ErrBlockHash},
 		"tx count":      {func(p *StateProof) { p.Header.TxCount++ }, ErrBlockHash},
 		"block hash":    {func(p *StateProof) { p.BlockHash[0] ^= 1 }, ErrBlockHash},

@@ -77,6 +77,11 @@ func TestVerify(t *testing.T) {
 		"unsigned":  {func(b *api.Block) { b.Signature = "" }, api.ErrUnsigned},
 		"long text": {func(b *api.Block) { b.Proposer = strings.Repeat("x", 1<<17) }, api.ErrBadBlock},
 		"many":      {func(b *api.Block) { b.Transactions = make([]api.Tx, block.MaxTxs+1) }, api.ErrBadBlock},
+		"layout":    {func(b *api.Block) { b.Layout = 3 }, api.ErrUnknownLayout},
+		"layout with other tx hashes": {func(b *api.Block) {
+			b.Layout = 3
+			b.Transactions[0].Hash[0]++
+		}, api.ErrUnknownLayout},
 		// The signature does not cover the signer field, and Verify ignores it.
 		"signer": {func(b *api.Block) { b.Signer = "someone" }, nil},
 	}
@@ -89,7 +94,7 @@ func TestVerify(t *testing.T) {
 	}
 	// The changes above cover every field of the JSON.
 	const embedded = 1 // HeaderFields itself
-	if fields := len(reflect.VisibleFields(reflect.TypeFor[api.Block]())) - embedded; fields != 15 {
+	if fields := len(reflect.VisibleFields(reflect.TypeFor[api.Block]())) - embedded; fields != 16 {
 		t.Errorf("a block has %d fields now: does its hash cover the new one?", fields)
 	}
 }

@@ -55,14 +55,18 @@ func (c *Client) lookUpKey(ctx context.Context, account ed25519.PublicKey, key, 
 }
 
 // CheckKeyLookup returns [api.ErrBadProof] if the record in a lookup, or its absence, does not match the lookup's
-// proof. It does not verify the proof itself.
+// proof, and [api.ErrUnknownLayout] for a proof from a later release. It does not verify the proof itself.
 func CheckKeyLookup(l *api.KeyLookup) error {
 	bad := func(what string) error {
 		return fmt.Errorf("idempotency key %q: %s: %w", l.IdempotencyKey, what, api.ErrBadProof)
 	}
-	switch {
-	case l.Proof == nil:
+	if l.Proof == nil {
 		return bad("the response contains no proof")
+	}
+	if err := l.Proof.Header.CheckLayout(); err != nil {
+		return err
+	}
+	switch {
 	case !bytes.Equal(l.Proof.Key, statemachine.KeyRecordKey(chain.PublicKey(l.Account), l.IdempotencyKey)):
 		return bad("the proof is for another key")
 	case l.Proof.Header.Height != l.Height:

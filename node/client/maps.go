@@ -87,8 +87,8 @@ func (c *Client) ProvenMapEntry(ctx context.Context, name string, key any) (MapE
 }
 
 // CheckMapEntry checks e against the state root in its proof, and returns it with the key and the value exactly as
-// they are proven. The error matches [api.ErrBadProof]. The caller must still authenticate that state root, by calling
-// [api.StateProof.Verify] on e.Proof.Schema.
+// they are proven. The error matches [api.ErrBadProof] or [api.ErrUnknownLayout]. The caller must still authenticate
+// that state root, by calling [api.StateProof.Verify] on e.Proof.Schema.
 func CheckMapEntry(e MapEntry) (MapEntry, error) {
 	bad := func(problem string) (MapEntry, error) {
 		return MapEntry{}, fmt.Errorf("map %.80q, key %.80s: %s: %w", e.Map, e.Key, problem, api.ErrBadProof)
@@ -96,6 +96,9 @@ func CheckMapEntry(e MapEntry) (MapEntry, error) {
 	p := e.Proof
 	if p == nil {
 		return bad("the response contains no proof")
+	}
+	if err := p.Schema.Header.CheckLayout(); err != nil {
+		return MapEntry{}, err
 	}
 	proof := statemachine.MapProof{
 		App: p.App, Schema: rawNodes(p.Schema.Nodes), Entry: rawNodes(p.Entry), Migration: rawNodes(p.Migration),

@@ -282,3 +282,21 @@ func TestReceiptCostIsIndependentOfChainLength(t *testing.T) {
 		t.Errorf("verifying the receipt downloaded %d bytes, want at most %d", n, maxBytes)
 	}
 }
+
+// A later layout may encode keys, values and tree nodes differently, so its proofs must not be reported as forged.
+func TestUnknownLayoutIsNotABadProof(t *testing.T) {
+	var proof api.StateProof
+	if err := json.Unmarshal([]byte(`{"header":{"height":5,"layout":3}}`), &proof); err != nil {
+		t.Fatal(err)
+	}
+	_, mapErr := client.CheckMapEntry(client.MapEntry{Proof: &api.MapProof{Schema: proof}})
+	for name, err := range map[string]error{
+		"account":         client.CheckAccount(&client.Account{Proof: &proof}),
+		"idempotency key": client.CheckKeyLookup(&api.KeyLookup{Proof: &proof}),
+		"map entry":       mapErr,
+	} {
+		if !errors.Is(err, api.ErrUnknownLayout) {
+			t.Errorf("%s: got %v, want ErrUnknownLayout", name, err)
+		}
+	}
+}

@@ -25,7 +25,13 @@ export interface BlockEvents {
   events: { tx: string; index: number; type: string; fields: object }[];
 }
 
+/** Must precede all other checks, which would report a valid block from a later release as forged. */
+function checkLayout({ height, layout }: Header): void {
+  check(!layout, `block ${height} has layout ${layout}: this client cannot verify that layout: upgrade the client`);
+}
+
 function headerHash(h: FullHeader): string {
+  checkLayout(h);
   // The hash of block 0 does not cover these fields, so a node could put anything into them.
   const zeros = h.genesis === zeroHash && h.events_height === 0 && h.events_hash === zeroHash;
   check(h.height !== 0 || zeros, 'block 0 contains values that its hash does not cover');
@@ -66,6 +72,7 @@ export async function verifyHeader(header: FullHeader, signature: string, signer
 export const hasEvents = (header: Header): boolean => header.height > 0 && header.events_height === header.height;
 
 export async function verifyBlock(block: Block, signers: Signers): Promise<void> {
+  checkLayout(block);
   const parts = block.transactions.flatMap((tx) => {
     check(transactionHash(tx) === tx.hash, 'a transaction does not match its hash');
     const covered = tx.signatures?.length

@@ -169,6 +169,8 @@ export interface Header {
   events_hash: string;
   proposer: string;
   term: number;
+  /** Reserved for a later release that verifies blocks differently. This client rejects a header that sets it. */
+  layout?: number;
 }
 
 /** A final block. */

@@ -101,6 +101,18 @@ for (const webCrypto of [true, false]) {
   });
 }
 
+test('a header with a layout asks for a newer client', async () => {
+  const signers = new Signers(trust);
+  const block = vectors.blocks.find((v) => v.valid && v.response.height > 0).response;
+  await assert.rejects(verifyBlock({ ...block, layout: 3 }, signers), /upgrade the client/);
+  const transactions = block.transactions.map((tx) => ({ ...tx, hash: block.hash }));
+  await assert.rejects(verifyBlock({ ...block, layout: 3, transactions }, signers), /upgrade the client/);
+
+  const { public_key: id, proof } = vectors.accounts.find((v) => v.valid).response;
+  const header = { ...proof.header, layout: 3 };
+  await assert.rejects(verifyProof(accountKey(id), { ...proof, header }, signers), /upgrade the client/);
+});
+
 test('tree proofs', () => {
   for (const { name, root, key, nodes, valid, present, value, shared } of vectors.tree_proofs) {
     const verify = () => walk(root, unhex(key), nodes);
