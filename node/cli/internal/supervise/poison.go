@@ -21,8 +21,8 @@ const (
 	// maxGroupPoison is the number of units of work that have been blamed individually. A single faulty order must not
 	// block the other orders of its group.
 	maxGroupPoison = 3
-	// maxGroupCrashes is the number of crashes during which any work of the group was running. It ends the crashes even
-	// if the blame is never certain and no order runs twice. It is higher because such a crash may be a coincidence.
+	// maxGroupCrashes is the number of deaths during which nothing but the group's work was running. It ends a series
+	// of kills, such as for lack of memory, even if no order runs twice. It is higher because a kill may be unrelated.
 	maxGroupCrashes = 5
 )
 
@@ -137,15 +137,17 @@ func (c *poisonTable) attributeCrash(crashes map[workHash]int, certain bool) (fo
 		if w.rank > lowest || w.rank > 0 && !certain {
 			continue
 		}
-		// Background work of a busy account is running during most crashes, including those that a stranger causes. It
-		// therefore counts against its group only if it is blamed itself and nothing else was running.
-		if w.background && len(running) > 1 {
+		// A busy account's work is running during many crashes, including those that a stranger's work causes. A crash
+		// beside other work therefore does not count against the group. Background work is running even more often,
+		// so it counts only if it is also blamed itself.
+		alone := len(running) == 1
+		if w.background && !alone {
 			w.group = workHash{}
 		}
-		if !w.background && w.group != (workHash{}) {
+		if alone && !w.background && w.group != (workHash{}) {
 			crashes[w.group]++
 		}
-		if crashes[w.id]++; crashes[w.id] >= 2 || w.rank == 0 && certain && len(running) == 1 {
+		if crashes[w.id]++; crashes[w.id] >= 2 || w.rank == 0 && certain && alone {
 			c.add(w)
 			found = append(found, w)
 		}
