@@ -38,8 +38,9 @@ func newCheckCmd(p *cmdutil.Program) *cobra.Command {
 			"disk has less than 48 MiB free or a disk is failing. On the node's own machine, it also checks the\n" +
 			"listen addresses, and that the installed binary contains the chain's application version.\n\n" +
 			"During an upgrade, check --stop refuses a healthy voter, without waiting, if a voter with another\n" +
-			"release has crashed or refused a block within the last 10 minutes. To roll back, skip the check: see\n" +
-			"\"Roll back a release\" in OPERATING.md.\n\n" +
+			"release has crashed within the last 10 minutes. If any voter has refused a block in that time, it\n" +
+			"refuses the voters that run the majority's release. To roll back, skip the check: see \"Roll back a\n" +
+			"release\" in OPERATING.md.\n\n" +
 			"check --wipe ID succeeds if the cluster can do without that node's data directory: the other\n" +
 			"voters form a working majority, and a quorum of the other members stores its old blocks. Use it\n" +
 			"before you stop a node to reinitialize, replace or remove it, because the other members may still\n" +
@@ -110,8 +111,8 @@ func rollbackAdvice(view *api.Cluster, refusal error) string {
 	if !slices.ContainsFunc(causes, isCause) || view != nil && !health.IsRollbackSafe(view) {
 		return ""
 	}
-	return ". If a bad release is the cause, roll back without this check: on each machine that has that release, " +
-		"install the previous package and run `systemctl restart baton` (with Ansible, run rollback.yml)"
+	return ". If a new release is the cause, roll back without this check: on each upgraded machine, install the " +
+		"previous package and run `systemctl restart baton`, or run rollback.yml with that package"
 }
 
 func (c *nodeCheck) checkWipe(cmd *cobra.Command) error {

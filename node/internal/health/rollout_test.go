@@ -46,7 +46,12 @@ func TestCheckStopDuringRollout(t *testing.T) {
 			kill(c, 3)
 		}, []string{"n5"}},
 		{"the new release refuses blocks", 2, reports(api.ReasonNondeterminism, 1), oldVoters},
-		{"the old release refuses blocks", 2, reports(api.ReasonNondeterminism, 2, 3, 4), nil},
+		{"the old release refuses blocks", 2, reports(api.ReasonNondeterminism, 2, 3, 4), oldVoters},
+		{"refusals before the first node", 0, reports(api.ReasonNondeterminism, 2, 3, 4), nil},
+		{"a voter has never reported", 0, func(c *api.Cluster) {
+			addProblem(c, 2, api.ReasonNondeterminism)
+			c.Members[4].Version = ""
+		}, nil},
 		{"both releases refuse blocks", 2, reports(api.ReasonNondeterminism, 1, 2, 3, 4), oldVoters},
 		{"a diverged voter may stop", 2, func(c *api.Cluster) {
 			reports(api.ReasonNondeterminism, 1, 2)(c)

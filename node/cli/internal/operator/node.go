@@ -138,7 +138,8 @@ func (n *Node) AwaitSafe(ctx context.Context, limit time.Duration, safe func(*ap
 		if err == nil {
 			err = safe(c)
 		}
-		if err == nil || errors.Is(err, health.ErrBadRelease) || time.Now().After(end) || !wait.Sleep(ctx, pollInterval) {
+		decided := err == nil || errors.Is(err, health.ErrBadRelease)
+		if decided || time.Now().After(end) || !wait.Sleep(ctx, pollInterval) {
 			return c, err
 		}
 		progress.Reportf(ctx, "waiting: %s%s", admin.OneLine(err), describeCatchUp(c))
