@@ -1,5 +1,5 @@
 ---
-# Replaces a bad release with baton_package, which may be older. Unlike upgrade.yml, it restarts a member even if the
+# Replaces a bad release with the older baton_package. Unlike upgrade.yml, it restarts a member even if the
 # cluster cannot spare it, so it also works when the chain is down. Skips nodes that already run that version.
 - name: Check the inventory
   ansible.builtin.import_playbook: inventory.yml

@@ -12,6 +12,11 @@
     - name: Inspect
       ansible.builtin.import_role: {name: baton, tasks_from: survey}
 
+    - name: Report that the release will not be tried
+      ansible.builtin.debug:
+        msg: "WARNING: none of the selected nodes may lead, so this run does not try the release as the leader."
+      when: baton_canary == '' and inventory_hostname == ansible_play_hosts[0]
+
 # Much of the code runs only on the leader, so a release proves little on a follower.
 - name: Try the release on the first voter that may lead
   hosts: baton

@@ -6,7 +6,7 @@ The node must keep the leadership for `time`, such as 1m. The module does nothin
 import time
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible.module_utils.baton import find_problem, read_status, seconds
+from ansible.module_utils.baton import CRASHES, find_problem, read_status, seconds
 
 # A node that has just started may need this many seconds before the leader considers it fit to lead.
 TRANSFER_TIMEOUT = 30
@@ -30,7 +30,7 @@ class Canary:
         if restarted:
             time.sleep(RESTART_TIMEOUT)
             own = read_status(self.module)[1]
-        fault = find_problem(own, "crashed", "killed", "handler", "nondeterminism", "commit_stalled")
+        fault = find_problem(own, *CRASHES, "nondeterminism", "commit_stalled")
         if fault or restarted:
             self.fail(fault or "the node has restarted, or does not respond")
         return own

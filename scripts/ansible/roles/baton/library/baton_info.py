@@ -7,8 +7,8 @@ import socket
 import ssl
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible.module_utils.baton import (CONFIG_DIR, UNVERIFIED, has_data, is_active, is_replica, own_address,
-                                        read_config, read_status)
+from ansible.module_utils.baton import (CONFIG_DIR, CRASHES, UNVERIFIED, find_problem, has_data, is_active, is_replica,
+                                        own_address, read_config, read_status)
 
 
 def read(directory, name):
@@ -86,6 +86,7 @@ def main():
         "in_cluster": status.get("config_version", 0) > 0,
         "has_leader": bool(status.get("leader")),
         "working": bool(own.get("ready")) and not own.get("diverged"),
+        "crashed": find_problem(own, *CRASHES) is not None,
         "id": "", "address": "", "chain": "", "replica": False, "may_lead": False,
     }
     if info["configured"]:

@@ -88,7 +88,7 @@ class Service:
         if not self.succeeds("systemctl", verb, "baton.service"):
             log = self.run("journalctl", "--unit=baton.service", since, "--lines=15", "--output=cat")
             self.module.fail_json(msg=f"{self.id} does not start. Correct or revert the change, and run the playbook "
-                                  "again. To return to the previous package, run rollback.yml.",
+                                  "again. To undo an upgrade, run rollback.yml with the previous package.",
                                   log=log.splitlines(), changed=True)
         RESTART_REQUIRED.unlink(missing_ok=True)
 

@@ -11,6 +11,8 @@ CONFIG_DIR = Path("/etc/baton")
 UNVERIFIED = CONFIG_DIR / "ansible-unverified"
 # Exists while a file has changed that the node reads only at startup, and does not report as pending.
 RESTART_REQUIRED = Path("/run/baton-restart-required")
+# The problems that a node reports after its process has died or hung.
+CRASHES = ["crashed", "killed", "handler"]
 
 
 def run(module, *args):

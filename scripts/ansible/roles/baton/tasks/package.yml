@@ -7,15 +7,21 @@
   register: baton_copy
   diff: false
 
-# The apt module would first have to download python3-apt. The version check catches a workstation's outdated package.
+# The apt module would first have to download python3-apt. The version check catches a workstation's outdated package,
+# and keeps a rollback from spreading the bad package.
 - name: Install the package
   ansible.builtin.shell:
     cmd: |
       set -eo pipefail
       deb={{ baton_cached_package }} source={{ baton_package | quote }} current={{ baton_current_version | quote }}
       version=$(dpkg-deb --field $deb Version)
-      if dpkg --compare-versions "$version" lt "$current"; then
-        echo "$source has version $version, but the cluster runs $current. To roll back, run rollback.yml." >&2
+      if {{ baton_refuse_newer | default(false) | lower }}; then
+        refused=gt advice="A rollback needs the previous package."
+      else
+        refused=lt advice="To roll back, run rollback.yml."
+      fi
+      if [ -n "$current" ] && dpkg --compare-versions "$version" $refused "$current"; then
+        echo "$source has version $version, but the cluster runs $current. $advice" >&2
         rm $deb # check mode takes the copy for the installed package
         exit 1
       fi

@@ -1,7 +1,7 @@
 ---
 # Restarts one node, and waits until it is healthy. The play must have `serial: 1`. With baton_roll set to "upgrade" or
-# "rollback", the package is installed first, and the node restarts only if necessary. A rollback accepts any version,
-# and neither asks whether the cluster can spare a member nor requires it to become healthy.
+# "rollback", the package is installed first, and the node restarts only if necessary. A rollback neither asks whether
+# the cluster can spare a member, nor requires it to become healthy.
 - name: Inspect the node
   baton_info:
   register: baton_node
@@ -13,7 +13,9 @@
 
 - name: Replace the package
   ansible.builtin.include_tasks: package.yml
-  vars: {baton_current_version: "{{ baton_node.version if baton_roll == 'upgrade' else '' }}"}
+  vars:
+    baton_current_version: "{{ baton_node.version }}"
+    baton_refuse_newer: "{{ baton_roll == 'rollback' }}"
   when: baton_roll != 'restart'
 
 - name: Restart the node, and check it
