@@ -30,6 +30,7 @@ import (
 	"github.com/baton-ha/baton/node/cli/terminal/logqueue"
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/fullnode"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pkg/gctune"
 	"github.com/baton-ha/baton/node/internal/processor"
@@ -316,8 +317,8 @@ func runHaltedNode(
 }
 
 // dirLockTimeout is how long a worker waits for a locked data directory. If the previous supervisor was killed, its
-// worker may still hold the lock while it transfers leadership.
-const dirLockTimeout = 3 * time.Second
+// worker may still hold the lock while it transfers leadership and finishes its requests.
+const dirLockTimeout = fullnode.StopTimeout + time.Second
 
 // openServer calls newServer. Under a supervisor, it retries for up to dirLockTimeout while the data directory is
 // locked.

@@ -433,22 +433,21 @@ func (n *Node) handleSync(w http.ResponseWriter, r *http.Request) {
 }
 
 // CloseTimeout is how long a stopping node lets its last responses reach their clients; see [Node.CloseServers].
-const CloseTimeout = 3 * time.Second
+const CloseTimeout = time.Second
+
+// StopTimeout is the longest time for which clients can delay the shutdown of a node.
+const StopTimeout = server.DrainTimeout + CloseTimeout
 
 // Drain makes the node report that it is not ready, and lets it finish the requests that it has accepted. It then calls
 // the functions in rest, which wait for any other accepted work. All of this ends after [server.DrainTimeout], or as
-// soon as a component fails.
-func (n *Node) Drain(ctx context.Context, rest ...func(context.Context)) {
+// soon as a component fails, in which case Drain returns that component's error.
+func (n *Node) Drain(ctx context.Context, rest ...func(context.Context)) error {
 	ctx, cancel := context.WithTimeout(ctx, server.DrainTimeout)
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	defer cancel()
-	watching.Go(func() {
-		if err := n.Wait(ctx); err != nil {
-			n.cfg.Logger.Error().Err(err).Msg("node failed during shutdown")
-			cancel()
-		}
-	})
+	failure := make(chan error, 1)
+	go func() {
+		defer cancel()
+		failure <- n.Wait(ctx)
+	}()
 	n.server.Drain(ctx)
 	for _, drain := range rest {
 		drain(ctx)
@@ -457,6 +456,8 @@ func (n *Node) Drain(ctx context.Context, rest ...func(context.Context)) {
 		n.cfg.Logger.Warn().Stringer("timeout", server.DrainTimeout).
 			Msg("shutting down with unfinished requests or transactions")
 	}
+	cancel()
+	return <-failure
 }
 
 // Draining reports whether [Node.Drain] has been called.

@@ -195,19 +195,19 @@ func (n *Node) Run(ctx context.Context) error {
 	if !errors.Is(err, fullnode.ErrKilled) {
 		n.recorder.RecordStop(err)
 	}
-	graceful := err == nil || errors.Is(err, execution.ErrStateCorrupt)
-	intact := errors.Is(err, driver.ErrStaleDir) || errors.Is(err, fullnode.ErrKilled) ||
-		errors.Is(err, recovery.ErrHalted) || errors.Is(err, recovery.ErrForeignImport)
 	ctx = context.WithoutCancel(ctx)
-	if graceful {
+	if err == nil || errors.Is(err, execution.ErrStateCorrupt) {
 		n.transferLeadership(ctx)
 		n.refuseLeadership(ctx)
 	}
 	if err == nil { // a node that has failed cannot finish any transaction
-		n.fullNode.Drain(ctx, n.submit.Drain)
+		err = n.fullNode.Drain(ctx, n.submit.Drain)
 	}
+	intact := err == nil || errors.Is(err, execution.ErrStateCorrupt) || errors.Is(err, driver.ErrStaleDir) ||
+		errors.Is(err, fullnode.ErrKilled) || errors.Is(err, recovery.ErrHalted) ||
+		errors.Is(err, recovery.ErrForeignImport)
 	err = errors.Join(err, n.shutdown(ctx))
-	if graceful || intact { // otherwise the store itself may have failed
+	if intact { // otherwise the store itself may have failed
 		err = errors.Join(err, n.store.Close())
 	}
 	return err

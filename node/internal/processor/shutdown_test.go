@@ -262,10 +262,14 @@ func TestShutdownWithoutQuorumIsBounded(t *testing.T) {
 				n := c.nodes[leader]
 				n.cancel()
 				c.until("the node drains", n.fullNode.Draining)
-				started, limit := time.Now(), server.DrainTimeout+time.Second
+				started, limit := time.Now(), fullnode.StopTimeout
 				if killed {
 					n.Kill()
 					limit = time.Second
+					c.nodes[leader] = nil
+					if err := <-n.done; !errors.Is(err, fullnode.ErrKilled) {
+						t.Errorf("the node stopped with %v, want the failure that ended its drain", err)
+					}
 				}
 				c.stop(leader)
 				if took := time.Since(started); took > limit {
