@@ -167,6 +167,10 @@ func (b *Backend) SetUpgradeTo(version string) { b.node.upgradeTo.Store(&version
 // UpgradeTo returns the current value of [Config.UpgradeTo].
 func (b *Backend) UpgradeTo() string { return *b.node.upgradeTo.Load() }
 
+// IsObserver reports whether this node cannot execute blocks yet at state st, and follows the chain only by installing
+// snapshots (PROTOCOL U4).
+func (b *Backend) IsObserver(st *statemachine.State) bool { return b.node.Executor.NeedsSnapshot(st) }
+
 // CheckExecuted returns nil if this node computed the final state at height h by executing the blocks itself (see
 // catchup.CheckExecuted).
 func (b *Backend) CheckExecuted(h block.Height) error {

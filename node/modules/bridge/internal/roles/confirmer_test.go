@@ -148,6 +148,9 @@ func TestObserverConfirmsUpgrade(t *testing.T) {
 		pay(c.Sender("ann"), accountOf(c.listener))
 		c.Propose("next")
 		c.wantConfirmations("without the setting", 0, 0)
+		if !observer.IsObserver(observer.State()) {
+			t.Error("the listener is not an observer before the switch")
+		}
 		pay(c.Client().NewSender(c.listener), apptest.Account("ann"))
 		observer.SetUpgradeTo("next")
 		c.wantConfirmations("with the setting", 1, 0)
@@ -156,5 +159,9 @@ func TestObserverConfirmsUpgrade(t *testing.T) {
 		c.Install(0, nextLedger(), chain.Ledger())
 		c.Start(0)
 		c.AwaitVersion("next")
+		time.Sleep(confirmTime)
+		if observer.IsObserver(observer.State()) {
+			t.Error("the listener is still an observer after the switch")
+		}
 	})
 }

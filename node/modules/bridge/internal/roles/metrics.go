@@ -40,7 +40,8 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(name, help string, v float64, bridge string, labels ...string) {
 		emit(prometheus.GaugeValue, name, help, v, bridge, labels...)
 	}
-	st, err := ledger.Open(r.cfg.Chain.State())
+	state := r.cfg.Chain.State()
+	st, err := ledger.Open(state)
 	if err != nil {
 		return // the role loops log this error
 	}
@@ -50,7 +51,6 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 		if err != nil || b == nil {
 			continue // the role loops log this error
 		}
-		collectVotes(ch, st, b)
 		counts := r.cfg.Links[i].counts
 		for kind, n := range map[string]*atomic.Int64{
 			"attest": &counts.attest, "approve": &counts.approve, "pay": &counts.pay,
@@ -63,6 +63,10 @@ func (r *Roles) Collect(ch chan<- prometheus.Metric) {
 			float64(counts.refused.Load()), name)
 		emit(prometheus.CounterValue, "bridge_rpc_errors_total",
 			"Failed role iterations, usually caused by an RPC provider.", float64(counts.failed.Load()), name)
+		if r.cfg.Chain.IsObserver(state) {
+			continue // the remaining gauges describe the state, and stale values would raise false alerts
+		}
+		collectVotes(ch, st, b)
 		gauge("bridge_events", "ID of the latest contract event executed by the chain.", float64(b.Events), name)
 		gauge("bridge_stopped", "1 while payments are suspended by a shortfall or an unconfirmed resolution.",
 			boolToFloat(b.Stopped()), name)

@@ -1,6 +1,7 @@
 package roles
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/ethsig"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
@@ -81,5 +83,52 @@ func TestUnknownBalanceIsNotExported(t *testing.T) {
 	roles.loops[0].step.(*submitter).balance.Store(new(uint64(0)))
 	if !exported() {
 		t.Error("a balance of 0 is not exported")
+	}
+}
+
+// frozenChain is a node whose state no longer advances.
+type frozenChain struct {
+	Chain
+	state    *statemachine.State
+	observer bool
+}
+
+func (c frozenChain) State() *statemachine.State { return c.state }
+
+func (frozenChain) Ready() error { return errors.New("not ready") }
+
+func (c frozenChain) IsObserver(*statemachine.State) bool { return c.observer }
+
+// A payment that is missing from a node's state looks like a theft. An observer expects that, and reports only what it
+// reads from the contract. Any other node, such as one that has stopped at an invalid block, raises the alarm.
+func TestObserverIgnoresItsStaleState(t *testing.T) {
+	w := newLimitedEnv(t)
+	stale := w.State()
+	w.withdraw(ethsig.Address{1}, "ETH", 30)
+	w.submit()
+	for observer, want := range map[bool]error{true: nil, false: ErrShortfall} {
+		roles := New(Config{
+			Chain: frozenChain{w, stale, observer}, Links: []Link{*w.role("listener", w.user).link},
+			Logger: zerolog.Nop(),
+		})
+		if _, err := roles.loops[0].runOnce(t.Context(), stale); !errors.Is(err, want) {
+			t.Errorf("observer %t: the watcher returned %v, want %v", observer, err, want)
+		}
+		registry := prometheus.NewRegistry()
+		registry.MustRegister(roles)
+		families, err := registry.Gather()
+		w.check(err)
+		exported := map[string]bool{}
+		for _, f := range families {
+			exported[f.GetName()] = true
+		}
+		for name, fromState := range map[string]bool{
+			"surplus": true, "stopped": true, "resolutions": true, "oldest_seconds": true, "consecutive_returns": true,
+			"listener_ahead": true, "listener_outvoted": true, "paused_seconds": false, "rpc_errors_total": false,
+		} {
+			if got, want := exported["baton_bridge_"+name], !observer || !fromState; got != want {
+				t.Errorf("observer %t: %s is exported: %t, want %t", observer, name, got, want)
+			}
+		}
 	}
 }
