@@ -162,6 +162,21 @@ func TestRemovedReplicaIsForgotten(t *testing.T) {
 	})
 }
 
+// A member that is down hides the replicas that follow only that member. The proposal succeeds, but warns about them.
+func TestProposalWarnsAboutSilentMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newReplicatedCluster(t)
+		c.startReplica(c.replicaConfig(1, c.sources[2]))
+		c.Stop(2)
+		request := adminapi.UpgradeRequest{Version: "tally-2", Force: true}
+		warnings, err := c.nodes[c.Leader()].RequestUpgrade(t.Context(), request)
+		if want := "member " + c.cfgs[2].ID; err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], want) {
+			t.Fatalf("the proposal returned %q, %v; want a warning about %s", warnings, err, want)
+		}
+		c.AwaitVersion("tally-2")
+	})
+}
+
 // A replica relays the reports of the replicas that follow it.
 func TestProposalChecksReplicasOfReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -211,8 +226,9 @@ func TestReportCannotDelayPendingUpgrade(t *testing.T) {
 		}
 		c.report(`{"id":"forged","versions":["tally-1"]}`)
 		request.Force = true
-		if warnings, err := c.nodes[0].RequestUpgrade(t.Context(), request); err != nil || len(warnings) != 1 {
-			t.Fatalf("the repeated proposal returned %q, %v; want only a warning", warnings, err)
+		if warnings, err := c.nodes[0].RequestUpgrade(t.Context(), request); err != nil || len(warnings) != 2 {
+			t.Fatalf("the repeated proposal returned %q, %v; want warnings about the replica and the stopped member",
+				warnings, err)
 		}
 		c.AwaitVersion("tally-2")
 		if u, err := c.nodes[0].UpgradeStatus(t.Context()); err != nil || len(u.OutdatedReplicas) != 1 {

@@ -79,7 +79,7 @@ func TestReplicaProblems(t *testing.T) {
 		},
 	} {
 		n := &upgradeNode{replicas: c.members}
-		got, err := NewUpgradeCoordinator(n.config(core.Configuration{})).ReplicaProblems(t.Context(), "2")
+		got, _, err := NewUpgradeCoordinator(n.config(core.Configuration{})).ReplicaProblems(t.Context(), "2")
 		if err != nil || len(got) != c.count || c.count > 0 && !strings.HasPrefix(got[c.count-1], c.last) {
 			t.Errorf("%s: %q, %v; want %d problems that end with %q", name, got, err, c.count, c.last)
 		}

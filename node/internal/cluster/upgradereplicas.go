@@ -23,20 +23,21 @@ type MemberInspector interface {
 	Inspect(ctx context.Context, topic adminapi.Topic) []adminapi.Inspection
 }
 
-// ReplicaProblems returns a description of each replica that has recently reported a binary without version. If a
-// member has only just started, it first waits a few seconds for the replicas to report to that member. It returns an
-// error only if ctx is done.
+// ReplicaProblems returns a description of each replica that has recently reported a binary without version, and a
+// warning for each member that did not respond. If a member has only just started, it first waits a few seconds for the
+// replicas to report to that member. It returns an error only if ctx is done.
 //
 // Any client can forge a report, so the result must never delay an upgrade that is already proposed (PROTOCOL U15).
-func (u *UpgradeCoordinator) ReplicaProblems(ctx context.Context, version string) ([]string, error) {
-	list := u.collectReplicas(ctx)
+func (u *UpgradeCoordinator) ReplicaProblems(
+	ctx context.Context, version string,
+) (problems, warnings []string, err error) {
+	list, silent := u.collectReplicas(ctx)
 	if list.WarmupMs > 0 && wait.Sleep(ctx, time.Duration(list.WarmupMs)*time.Millisecond) {
-		list = u.collectReplicas(ctx)
+		list, silent = u.collectReplicas(ctx)
 	}
 	if err := ctx.Err(); err != nil {
-		return nil, fmt.Errorf("check the replicas: %w", err)
+		return nil, nil, fmt.Errorf("check the replicas: %w", err)
 	}
-	var problems []string
 	outdated := replicasWithout(list.Replicas, version)
 	for _, r := range outdated[:min(len(outdated), maxNamedReplicas)] {
 		problems = append(problems, health.FormatOutdatedReplica(r, version))
@@ -47,13 +48,17 @@ func (u *UpgradeCoordinator) ReplicaProblems(ctx context.Context, version string
 	if list.Overflow {
 		problems = append(problems, health.TooManyReplicas)
 	}
-	return problems, nil
+	for _, id := range silent {
+		warnings = append(warnings, fmt.Sprintf(
+			"member %s did not list its replicas, so replicas that follow only that member were not checked", id))
+	}
+	return problems, warnings, nil
 }
 
 // outdatedReplicas returns the values of [api.Upgrade.OutdatedReplicas] and [api.Upgrade.TooManyReplicas] for st.
 func (u *UpgradeCoordinator) outdatedReplicas(ctx context.Context, st *statemachine.State) ([]api.Replica, bool) {
 	if p := st.Proposal(); p != nil {
-		list := u.collectReplicas(ctx)
+		list, _ := u.collectReplicas(ctx)
 		return replicasWithout(list.Replicas, p.Version), list.Overflow
 	}
 	history := st.Versions()
@@ -66,7 +71,7 @@ func (u *UpgradeCoordinator) outdatedReplicas(ctx context.Context, st *statemach
 			return slices.Contains(r.CodeVersions, v.Version)
 		})
 	}
-	list := u.collectReplicas(ctx)
+	list, _ := u.collectReplicas(ctx)
 	return slices.DeleteFunc(replicasWithout(list.Replicas, st.ChainVersion()), isObserver), list.Overflow
 }
 
@@ -79,15 +84,16 @@ func replicasWithout(replicas []api.Replica, version string) (outdated []api.Rep
 	return outdated
 }
 
-// collectReplicas merges the replica lists of all members, and keeps the latest report from each replica. It skips
-// members that do not respond, because a replica reports to every processor in its sync.sources.
-func (u *UpgradeCoordinator) collectReplicas(ctx context.Context) (all adminapi.ReplicaList) {
+// collectReplicas merges the replica lists of all members, and keeps the latest report from each replica. It also
+// returns the IDs of the members that did not send a list.
+func (u *UpgradeCoordinator) collectReplicas(ctx context.Context) (all adminapi.ReplicaList, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	latest := map[replicaKey]api.Replica{}
 	for _, member := range u.cfg.Members.Inspect(ctx, adminapi.TopicReplicas) {
 		var list adminapi.ReplicaList
 		if member.Error != "" || json.Unmarshal(member.Result, &list) != nil {
+			silent = append(silent, member.ID)
 			continue
 		}
 		all.Overflow = all.Overflow || list.Overflow
@@ -100,5 +106,5 @@ func (u *UpgradeCoordinator) collectReplicas(ctx context.Context) (all adminapi.
 		}
 	}
 	all.Replicas = slices.SortedFunc(maps.Values(latest), compareReplicas)
-	return all
+	return all, silent
 }

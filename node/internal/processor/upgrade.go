@@ -3,6 +3,7 @@ package processor
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -69,7 +70,7 @@ func (n *Node) RequestUpgrade(ctx context.Context, req adminapi.UpgradeRequest) 
 	if err := n.upgrades.CheckProposal(ctx, req.Version); err != nil {
 		return nil, apierror.Rejected(err.Error())
 	}
-	outdated, err := n.upgrades.ReplicaProblems(ctx, req.Version)
+	outdated, unchecked, err := n.upgrades.ReplicaProblems(ctx, req.Version)
 	if err != nil {
 		return nil, apierror.Unavailable(err.Error())
 	}
@@ -81,7 +82,7 @@ func (n *Node) RequestUpgrade(ctx context.Context, req adminapi.UpgradeRequest) 
 			"they have that version: upgrade them first, or add --ignore-replicas; %s", req.Version,
 			strings.Join(outdated, "; ")))
 	}
-	warnings = append(n.ex.UpgradeWarnings(st, req.Version), outdated...)
+	warnings = slices.Concat(n.ex.UpgradeWarnings(st, req.Version), outdated, unchecked)
 	for _, warning := range warnings { // an automatic proposal has no CLI to print them
 		n.log.Warn().Str("version", req.Version).Str("warning", warning).Msg("proposing a version despite a warning")
 	}
