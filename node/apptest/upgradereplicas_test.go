@@ -30,7 +30,7 @@ type replicatedCluster struct {
 	sources  []string // the sync.listen URL of each processor
 
 	mu       sync.Mutex
-	warnings []string // the processors' log
+	warnings []string // the nodes' log
 }
 
 func newReplicatedCluster(t *testing.T) *replicatedCluster {
@@ -46,7 +46,7 @@ func newReplicatedCluster(t *testing.T) *replicatedCluster {
 	return c
 }
 
-// Write receives a line of the processors' log.
+// Write receives a line of a node's log.
 func (c *replicatedCluster) Write(line []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -233,6 +233,33 @@ func TestReportCannotDelayPendingUpgrade(t *testing.T) {
 		c.AwaitVersion("tally-2")
 		if u, err := c.nodes[0].UpgradeStatus(t.Context()); err != nil || len(u.OutdatedReplicas) != 1 {
 			t.Errorf("the status lists %+v, %v; want the switch before the report expires", u.OutdatedReplicas, err)
+		}
+	})
+}
+
+// An observer already has the newer binary, so it must not ask for it. A replica that an upgrade has left behind must.
+func TestOnlyOutdatedReplicaAsksForNewerBinary(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newReplicatedCluster(t)
+		for i, app := range []chain.App{c.one, c.two} {
+			cfg := c.replicaConfig(i+1, c.sources...)
+			cfg.Apps, cfg.Logger = []chain.App{app}, zerolog.New(c).Level(zerolog.WarnLevel)
+			c.startReplica(cfg)
+		}
+		logged := func(text string) bool {
+			time.Sleep(2 * fullnode.ReportInterval)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return strings.Contains(strings.Join(c.warnings, ""), text)
+		}
+		const advice = "Install the newer binary"
+		if !logged("is an observer") || logged(advice) {
+			t.Error("before the switch: want the observer to log its state without asking for a newer binary")
+		}
+		c.Propose("tally-2")
+		c.AwaitVersion("tally-2")
+		if !logged(advice) {
+			t.Error("after the switch: want the outdated replica to ask for a newer binary")
 		}
 	})
 }

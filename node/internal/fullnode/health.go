@@ -28,7 +28,12 @@ func (n *Node) CheckHealth(now time.Time) []api.Problem {
 	problems := slices.Concat(n.role.Health.CheckHealth(now), n.Backend.CheckHealth(now),
 		health.BinaryMismatch(&c, n.Fingerprints))
 	if err := n.CheckAppVersion(); err != nil && !errors.Is(err, execution.ErrNoState) {
-		problems = append(problems, health.NewProblem(api.ReasonCodeMissing, "%v", err))
+		p := health.NewProblem(api.ReasonCodeMissing, "%v", err)
+		if n.Executor.NeedsSnapshot(n.Final.State()) {
+			p.Next = "The node starts to execute blocks when the chain switches. If no upgrade is planned, install a " +
+				"binary that contains the chain's version."
+		}
+		problems = append(problems, p)
 	}
 	if err := n.Repairer.Failure(); err != nil {
 		problems = append(problems, health.NewProblem(api.ReasonCorrupt, "%v", err))
