@@ -190,6 +190,32 @@ func TestProposalChecksReplicasOfReplicas(t *testing.T) {
 	})
 }
 
+// A replica with more versions than fit in a report still reports the next version, even if it lists that version last.
+func TestReportOmitsPassedVersions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newReplicatedCluster(t)
+		cfg := c.replicaConfig(1, c.sources...)
+		cfg.Apps = []chain.App{c.one, c.two}
+		for len(cfg.Apps) <= fullnode.MaxReportedVersions {
+			app := newTally("tally-1", 1) // has no migration, so it can follow any version
+			app.Version = fmt.Sprint("tally-", len(cfg.Apps)+1)
+			cfg.Apps = append(cfg.Apps, app)
+		}
+		c.startReplica(cfg)
+		c.wantUpgrade()
+		last := cfg.Apps[fullnode.MaxReportedVersions]
+		c.Stop(0)
+		c.Install(0, last, c.two, c.one)
+		c.Start(0)
+		c.Leader()
+		time.Sleep(2 * fullnode.ReportInterval)
+		request := adminapi.UpgradeRequest{Version: last.Version}
+		if _, err := c.nodes[0].RequestUpgrade(t.Context(), request); err != nil {
+			t.Errorf("the proposal of %s returned %v, want no error", last.Version, err)
+		}
+	})
+}
+
 // An automatic proposal only logs a warning. After the switch, the status names the replica that was left behind, but
 // not a replica that is waiting for a future version.
 func TestAutomaticProposalWarnsAboutReplicas(t *testing.T) {

@@ -19,7 +19,9 @@ const (
 )
 
 // replicaKey identifies a replica. The ID alone does not, because copies of a replica may share one config. The key
-// also contains the address that the report came from, so a client on another machine cannot overwrite the report.
+// also contains the address that the report came from, so a client on another machine cannot overwrite a direct report.
+// Relayed reports lack that protection: a client with the monitor scope can send the relay a report with another
+// replica's ID and address, and the relay forwards it under the same key as the real report.
 type replicaKey struct{ id, addr, via string }
 
 func replicaKeyOf(r api.Replica) replicaKey { return replicaKey{r.ID, r.Addr, r.Via} }

@@ -79,7 +79,7 @@ const MaxReportedVersions = 8
 type ReplicaReport struct {
 	ID       string       `json:"id"`
 	Reasons  []api.Reason `json:"reasons,omitempty"`
-	Versions []string     `json:"versions,omitempty"` // latest first
+	Versions []string     `json:"versions,omitempty"`
 	// Addr and AgeMs are set if the sender relays the versions of a replica that follows it. They are that replica's IP
 	// address, and the age of its report.
 	Addr  string `json:"addr,omitempty"`
