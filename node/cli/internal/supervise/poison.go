@@ -2,8 +2,10 @@ package supervise
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"os"
+	"slices"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -21,8 +23,8 @@ const (
 	// maxGroupPoison is the number of units of work that have been blamed individually. A single faulty order must not
 	// block the other orders of its group.
 	maxGroupPoison = 3
-	// maxGroupCrashes is the number of deaths during which nothing but the group's work was running. It ends a series
-	// of kills, such as for lack of memory, even if no order runs twice. It is higher because a kill may be unrelated.
+	// maxGroupCrashes is the number of deaths for which the group's work was the only suspect. It ends the deaths
+	// even if the blame is never certain and no order runs twice. It is higher because such a death may be unrelated.
 	maxGroupCrashes = 5
 )
 
@@ -133,18 +135,18 @@ func (c *poisonTable) attributeCrash(crashes map[workHash]int, certain bool) (fo
 			lowest = min(lowest, w.rank)
 		}
 	}
-	for _, w := range running {
-		if w.rank > lowest || w.rank > 0 && !certain {
-			continue
-		}
+	alone := len(running) == 1
+	suspects := slices.DeleteFunc(slices.Collect(maps.Values(running)), func(w workItem) bool {
+		return w.rank > lowest || w.rank > 0 && !certain
+	})
+	for _, w := range suspects {
 		// A busy account's work is running during many crashes, including those that a stranger's work causes. A crash
-		// beside other work therefore does not count against the group. Background work is running even more often,
-		// so it counts only if it is also blamed itself.
-		alone := len(running) == 1
+		// with several suspects therefore does not count against a group. Background work is running even more often,
+		// so it counts only if it is blamed itself and nothing else was running.
 		if w.background && !alone {
 			w.group = workHash{}
 		}
-		if alone && !w.background && w.group != (workHash{}) {
+		if len(suspects) == 1 && !w.background && w.group != (workHash{}) {
 			crashes[w.group]++
 		}
 		if crashes[w.id]++; crashes[w.id] >= 2 || w.rank == 0 && certain && alone {
