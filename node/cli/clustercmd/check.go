@@ -38,9 +38,9 @@ func newCheckCmd(p *cmdutil.Program) *cobra.Command {
 			"disk has less than 48 MiB free or a disk is failing. On the node's own machine, it also checks the\n" +
 			"listen addresses, and that the installed binary contains the chain's application version.\n\n" +
 			"During an upgrade, check --stop refuses a healthy voter, without waiting, if a voter with another\n" +
-			"release has crashed within the last 10 minutes. If any voter has refused a block in that time, it\n" +
-			"refuses the voters that run the majority's release. To roll back, skip the check: see \"Roll back a\n" +
-			"release\" in OPERATING.md.\n\n" +
+			"release has crashed within the last 10 minutes. If two releases have disagreed about a block in that\n" +
+			"time, it refuses the voters that run the majority's release. To roll back, skip the check: see\n" +
+			"\"Roll back a release\" in OPERATING.md.\n\n" +
 			"check --wipe ID succeeds if the cluster can do without that node's data directory: the other\n" +
 			"voters form a working majority, and a quorum of the other members stores its old blocks. Use it\n" +
 			"before you stop a node to reinitialize, replace or remove it, because the other members may still\n" +

@@ -14,6 +14,7 @@ import (
 const (
 	goodRelease     = "1"
 	crashingRelease = "crashes as the leader"
+	lenientRelease  = "accepts an overdraft"
 )
 
 // fatalWorker terminates the process. Like every Worker, it runs only on the leader.
@@ -29,5 +30,17 @@ func newCrashingRelease(modules []cmdutil.Module) *CLI {
 	app.Worker = fatalWorker{}
 	program := New("baton", modules, app)
 	program.Release = "bad"
+	return program
+}
+
+// newLenientRelease returns a release that agrees with the ledger, except that it accepts a transfer that fails.
+func newLenientRelease(modules []cmdutil.Module) *CLI {
+	app := chain.Ledger()
+	app.Handlers[0] = chain.On("transfer", func(ctx *chain.Context, t chain.Transfer) error {
+		_ = ctx.Transfer(ctx.Sender(), t.To, t.Asset, t.Amount) // that is the mistake
+		return nil
+	})
+	program := New("baton", modules, app)
+	program.Release = "lenient"
 	return program
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/baton-ha/baton/node/cli/clitest"
@@ -84,6 +85,22 @@ func TestRolloutStopsAfterACrash(t *testing.T) {
 	awaitOutput(t, r.on(2, "check --stop node3"), "exit 0")
 	r.pay()
 	r.wantPaid(2)
+}
+
+// Only the nodes with the good release notice that the new leader's block is wrong. They must not be upgraded.
+func TestRolloutStopsAfterARefusedBlock(t *testing.T) {
+	r := newRollout(t)
+	r.install(lenientRelease, 0)
+	r.awaitVoters()
+	eventually(t, "the check protects node2", func() bool {
+		// Both commands may fail, because a leader whose block is refused steps down.
+		r.program.run(t, r.on(1, "leader transfer --to node1")...)
+		r.program.run(t, "tx", "transfer", "--api", at(r.hosts[0]), "--key", r.payer, "--to", receiver,
+			"--amount", "1000000000", "--timeout", "5s")
+		_, _, refusal := r.program.run(t, r.on(1, "check --stop node2")...)
+		return strings.Contains(refusal, "different releases")
+	})
+	awaitOutput(t, r.on(0, "check --stop node1"), "exit 0")
 }
 
 // The check cannot pass while a release keeps the chain down, so its refusal says how to roll back.

@@ -3,6 +3,7 @@ package health
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/baton-ha/baton/node/api"
 )
@@ -41,7 +42,12 @@ func checkRollout(c *api.Cluster, id string) error {
 		return nil
 	}
 	for _, v := range voters {
-		if p, refuses := FindProblem(v.Problems, api.ReasonNondeterminism); refuses {
+		// A refusal within m's release does not count, because the other release may be the fix for it.
+		refusedOther := slices.ContainsFunc(others, func(other api.ClusterMember) bool {
+			return other.Version == v.RefusedVersion
+		})
+		p, refuses := FindProblem(v.Problems, api.ReasonNondeterminism)
+		if refuses && (v.Version != m.Version || refusedOther) {
 			return badReleaseError(v, p)
 		}
 	}

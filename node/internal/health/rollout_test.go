@@ -16,6 +16,12 @@ func TestCheckStopDuringRollout(t *testing.T) {
 			}
 		}
 	}
+	refuses := func(version string) func(*api.Cluster) {
+		return func(c *api.Cluster) {
+			addProblem(c, 2, api.ReasonNondeterminism)
+			c.Members[2].RefusedVersion = version
+		}
+	}
 	oldVoters := []string{"n3", "n4", "n5"}
 	for _, test := range []struct {
 		name     string
@@ -46,8 +52,9 @@ func TestCheckStopDuringRollout(t *testing.T) {
 			kill(c, 3)
 		}, []string{"n5"}},
 		{"the new release refuses blocks", 2, reports(api.ReasonNondeterminism, 1), oldVoters},
-		{"the old release refuses blocks", 2, reports(api.ReasonNondeterminism, 2, 3, 4), oldVoters},
-		{"refusals before the first node", 0, reports(api.ReasonNondeterminism, 2, 3, 4), nil},
+		{"the old release refuses the new one's blocks", 2, refuses("new"), oldVoters},
+		{"the old release refuses its own blocks", 2, refuses(""), nil},
+		{"the old release has refused an earlier attempt", 2, refuses("rolled back"), nil},
 		{"a voter has never reported", 0, func(c *api.Cluster) {
 			addProblem(c, 2, api.ReasonNondeterminism)
 			c.Members[4].Version = ""

@@ -168,6 +168,9 @@ func (n *Node) localReport() api.NodeReport {
 		Acknowledging: n.loop.Acknowledging(), Distant: n.latency.IsDistant(),
 		Diverged: n.fullNode.Installer.HasDiverged(),
 	}
+	if refusal := n.refusal.Load(); refusal != nil && time.Since(refusal.at) < execution.ProblemTTL {
+		r.RefusedVersion = refusal.version
+	}
 	connected := n.link.Connected()
 	for _, m := range s.Members {
 		if m.ID != s.ID && (!m.Alive || !slices.Contains(connected, m.ID) || n.prober.LargePacketsLost(m.ID)) {

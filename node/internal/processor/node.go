@@ -83,6 +83,7 @@ type Node struct {
 	bootstrapPermitted atomic.Bool   // whether the node has a usable permission to bootstrap
 	commitTimeouts     atomic.Uint64 // how often this node stepped down because a commit timed out
 	stopping           atomic.Bool
+	refusal            atomic.Pointer[releaseRefusal] // the latest one, or nil
 
 	syncLog      syncLog      // owner loop only
 	slowBlockLog slowBlockLog // owner loop only

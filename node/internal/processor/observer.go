@@ -74,6 +74,12 @@ func (o loopObserver) recordLeader(v *replication.View) {
 	o.node.peerStatus.TriggerPoll()
 }
 
+// releaseRefusal records that this node has refused a block from a leader that runs another release.
+type releaseRefusal struct {
+	version string // of the leader's binary
+	at      time.Time
+}
+
 // Event updates the metrics and the log for an event from the replication core.
 func (o loopObserver) Event(e replication.Event) {
 	withEvent := func(line *zerolog.Event) *zerolog.Event {
@@ -104,6 +110,9 @@ func (o loopObserver) Event(e replication.Event) {
 		o.node.fullNode.Monitor.Note("refused", health.NewProblem(api.ReasonNondeterminism,
 			"this node computed a different result from the leader %s for block %d",
 			e.Peer, e.Ref.Height), execution.ProblemTTL)
+		if version := o.node.peerStatus.Report(string(e.Peer)).Version; version != o.node.cfg.Version {
+			o.node.refusal.Store(&releaseRefusal{version: version, at: time.Now()})
+		}
 	case replication.EventSnapshotInstalled:
 		withEvent(o.node.log.Info()).Uint64("term", uint64(e.CTerm)).
 			Msg("installed snapshot; the local chain continues from this committed block")
