@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
 // meter measures access charges by their only effect on the chain: whether a transaction exceeds its limit.
@@ -83,6 +84,7 @@ func accessCases(tr *transcript) {
 
 	entryCharges(tr, c)
 	callCharges(tr, c)
+	moduleCharges(tr)
 }
 
 // entryCharges covers raw entries, whose size is that of the value and the whole state key.
@@ -162,6 +164,35 @@ func callCharges(tr *transcript, c testChain) {
 	m.chain = c.run(all(schedule(time.Hour, callOfSize(999)), schedule(time.Hour, callOfSize(1000)))).prepared()
 	m.charge("CancelTimer of 999 bytes", 1, cancel(1))
 	m.charge("CancelTimer of 1000 bytes", 2, cancel(2))
+}
+
+// moduleCharges covers a module's own work, which counts towards the limit only if it is rolled back.
+func moduleCharges(tr *transcript) {
+	g := newSmallGenesis()
+	g.Modules = []chain.Module{worker{}}
+	m := meter{tr: tr, chain: newChain(tr.t, g), limit: smallLimit}
+	work := func(ctx *chain.Context) error {
+		_, err := ctx.Call("worker", 100)
+		return err
+	}
+	m.charge("module works for 100 accesses", 1, work)
+	m.charge("module works for 100 accesses in Try", 2, try(work))
+	m.charge("module works for 100 accesses that are rolled back", 102, ignoring(try(work, reject)))
+}
+
+// worker is a module that charges the requested number of accesses.
+type worker struct{ emitter }
+
+func (worker) Name() string          { return "worker" }
+func (w worker) Clone() chain.Module { return w }
+
+func (w worker) Params(func([]byte) ([]byte, bool, error), statemachine.CoreParams) (any, error) {
+	return w, nil
+}
+
+func (worker) Call(h statemachine.Host, accesses any) (any, error) {
+	h.Charge(accesses.(int))
+	return nil, nil
 }
 
 // holdingCases covers the limit and the charges for accounts that hold many assets.

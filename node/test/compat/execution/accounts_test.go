@@ -170,6 +170,8 @@ func admissionCases(tr *transcript, c testChain) {
 	tr.check("AdmitEmptyAccounts admits a no-op", open.send(nobody, noop))
 	tr.check("AdmitEmptyAccounts admits a new key", open.send(nobody, addKey(bob.id)))
 	tr.check("OnAdmit sees the transaction", open.sendWith(alice, `,"idempotency_key":"a"`, open.message("main", succeed), noop))
+	shared := open.send(alice, addKey(bob.id)).prepared()
+	tr.check("OnAdmit sees a cosigned transaction", shared.build(cosign(shared.tx(alice, noop), bob)))
 	tr.check("OnAdmit rejects a no-op", open.send(bob, noop))
 	tr.check("OnAdmit does not see an upgrade message", open.send(processor, propose("2")))
 }

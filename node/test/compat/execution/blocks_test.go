@@ -33,12 +33,16 @@ func blockCases(tr *transcript) {
 	edit("another version", func(h *block.Header) { h.ChainVersion = "2" })
 	edit("another state root", func(h *block.Header) { h.StateRoot[0]++ })
 	edit("another events hash", func(h *block.Header) { h.EventsHash[0]++ })
+	edit("another events height", func(h *block.Header) { h.EventsHeight++ })
 	edit("no events", func(h *block.Header) { h.EventsHeight, h.EventsHash = 0, block.Hash{} })
 	edit("the parent's time", func(h *block.Header) { h.TimeMs = c.state.TimeMs() })
 	edit("a time before the parent's", func(h *block.Header) { h.TimeMs = c.state.TimeMs() - 1 })
 	empty := c.nextHeader()
 	empty.StateRoot = c.state.Root()
 	tr.check("block without transactions", apply(block.New(empty, nil)))
+	wrongRoot := block.New(valid.Header, valid.Txs)
+	wrongRoot.Header.TxRoot[0]++
+	tr.check("header with another transaction root", apply(wrongRoot))
 
 	tr.limit("proposer of %d bytes", 256, func(n int) outcome {
 		h := valid.Header

@@ -79,6 +79,12 @@ func eventCases(tr *transcript) {
 	tr.limit("Mint after %d bytes of events", room, afterEvents(mint(alice.id, "gold", "1")))
 	tr.limit("Burn after %d bytes of events", room, afterEvents(burn(alice.id, "gold", 1)))
 	tr.check("Emit beyond 2 MiB of events", afterEvents(emit("note", 1000))(room))
+	tr.limit("PayFee after %d bytes of events", room, afterEvents(payFee(alice.id, bob.id, "gold", 1)))
+	oneMore := transfer(alice.id, bob.id, "gold", 1)
+	tr.check("Transfer beyond 2 MiB of events is ignored", afterEvents(ignoring(oneMore))(room+1))
+	tr.check("Transfer beyond 2 MiB of events is ignored in Try", afterEvents(ignoring(try(oneMore)))(room+1))
+	tr.check("Transfer beyond 2 MiB of events in the block", c.build(
+		c.tx(bob, c.message("a", emit("note", 1000))), c.tx(alice, c.message("b", all(emitMany(room), oneMore)))))
 
 	g := newGenesis()
 	g.Modules = []chain.Module{emitter{}}

@@ -63,6 +63,16 @@ func handlerCases(tr *transcript) {
 	run("set an empty value", set("a", 0))
 	run("set a nil value", func(ctx *chain.Context) error { return ctx.Set([]byte("a"), nil) })
 	run("get and delete invalid keys", get(""), remove(""), get(text(506)), remove(text(506)))
+	run("modify the result of Get", set("a", 1), func(ctx *chain.Context) error {
+		value, _, err := ctx.Get([]byte("a"))
+		clear(value)
+		return err
+	})
+	run("modify a value after Set", func(ctx *chain.Context) error {
+		value := []byte("x")
+		defer clear(value)
+		return ctx.Set([]byte("a"), value)
+	})
 
 	filled := c.run(all(set("a", 0), set("b", 1), set("c", 2), set("d", 3), set("\xff", 4))).prepared()
 	rangeCases(tr, filled, "Range", (*chain.Context).Range)

@@ -1,6 +1,7 @@
 package execution
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -25,6 +26,10 @@ func (loader) CheckResponse(r chain.Reader, _ string, response []byte) error {
 	switch string(response) {
 	case "invalid":
 		return fail(nil)
+	case "open": // valid until the key "closed" is set
+		if _, closed, err := r.Get([]byte("closed")); closed || err != nil {
+			return cmp.Or(err, fail(nil))
+		}
 	case "expensive":
 		for range 5 {
 			if _, _, err := r.Get([]byte("absent")); err != nil {
@@ -71,6 +76,11 @@ func oracleCases(tr *transcript) {
 	run("invalid response", load("invalid"))
 	run("invalid response is ignored", ignoring(load("invalid")), ignoring(load("price")))
 	run("invalid response is ignored in Try", ignoring(try(load("invalid"))))
+	run("response becomes invalid after the request", load("open"), set("closed", 1))
+	run("response becomes invalid between two requests", load("open"), set("closed", 1), load("open"))
+	tr.check("request in OnAdmit", newChain(tr.t, newGenesis(), chain.App{Version: "1", Loader: loader{}, Handlers: chain.Handlers{
+		chain.OnAdmit(func(ctx *chain.Context, _ chain.TxInfo) error { return observePrice(ctx) }),
+	}}).send(alice, noop))
 	tr.check("event after oracle responses", c.build(c.tx(alice, c.message("a", observePrice)), c.tx(bob, c.message("b", emit("note", 50)))))
 	tr.limit("request of %d bytes", 2048, func(n int) outcome { return c.run(load(text(n))) })
 	tr.limit("response of %d bytes", 65_536, func(n int) outcome { return c.run(load(strconv.Itoa(n))) })

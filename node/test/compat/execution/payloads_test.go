@@ -127,6 +127,17 @@ func fieldCases(tr *transcript, c testChain) {
 	tr.check("key on the curve", key(bob.id.String()))
 	tr.check("key off the curve", key(offCurveKey.String()))
 	tr.check("key of small order", key(unsafeKey.String()))
+	for _, k := range []struct{ name, start, end, endWithSign string }{
+		{"order 1", "01" + strings.Repeat("00", 30), "00", "80"},
+		{"order 2", "ec" + strings.Repeat("ff", 30), "7f", "ff"},
+		{"order 4", strings.Repeat("00", 31), "00", "80"},
+		{"order 8", "26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc", "05", "85"},
+		{"order 8 with the other y", "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac03", "7a", "fa"},
+		{"y = 2^255-19", "ed" + strings.Repeat("ff", 30), "7f", "ff"},
+	} {
+		tr.check("key of "+k.name, key(k.start+k.end))
+		tr.check("key of "+k.name+", sign bit set", key(k.start+k.endWithSign))
+	}
 	tr.check("key with a non-canonical encoding", key("f0"+strings.Repeat("ff", 30)+"7f"))
 	tr.check("key of 31 bytes", key(bob.id.String()[2:]))
 }

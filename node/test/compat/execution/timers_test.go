@@ -110,6 +110,13 @@ func timerFailureCases(tr *transcript, c testChain) {
 	tr.check("message panics", c.scheduled(panics).build().withoutHash())
 	tr.check("message lacks funds", c.scheduled(burn(alice.id, "gold", 51)).build().withoutHash())
 	tr.check("message asks an oracle", c.scheduled(load("1")).build().withoutHash())
+	withoutReason := c.tx(timekeeper, `{"type":"run_timer","timer":1}`).Hash()
+	tr.check("TxHash of a failing message omits the reason", c.scheduled(func(ctx *chain.Context) error {
+		if ctx.TxHash() == withoutReason {
+			return reject(ctx)
+		}
+		return nil
+	}).build())
 
 	postponed := c.scheduled(func(ctx *chain.Context) error {
 		if ctx.Time().Equal(ctx.ScheduledTime()) {
@@ -137,6 +144,11 @@ func timerLimitCases(tr *transcript, c testChain) {
 	tr.check("256 due messages", due(256).build())
 	rest := tr.check("257 due messages and a client's transaction", due(257).send(bob, noop))
 	tr.check("257th due message", rest.build())
+	tr.check("257 due messages, of which one rejects and one fails",
+		c.scheduled(append([]handler{reject, fail}, slices.Repeat([]handler{succeed}, 255)...)...).build())
+	tr.limit("third message after %d accesses in two messages", 9999, func(n int) outcome {
+		return c.scheduled(spending(5000), spending(n-5000), succeed).build()
+	})
 	tr.limit("second message after %d accesses", 9999, func(n int) outcome { return c.scheduled(spending(n), succeed).build() })
 	tr.limit("second message after a failure with %d accesses", 9999, func(n int) outcome {
 		return c.scheduled(all(spending(n), reject), succeed).build()

@@ -86,6 +86,15 @@ func upgradeCases(tr *transcript) {
 	tr.check("OnMigrate has no access limit", c.upgrade("expensive"))
 	tr.check("OnMigrate fails", c.upgrade("fails"))
 	tr.check("OnMigrate is for another version", c.upgrade("3"))
+	tr.limit("OnMigrate emits %d bytes of events", 65_536, func(n int) outcome {
+		return newChain(tr.t, newGenesis(), chain.App{Version: "1"}, migrating("2", "1", emit("note", n))).upgrade("2")
+	})
+
+	waiting := c.scheduled(succeed)
+	tr.check("propose before a due message", waiting.forge(waiting.tx(processor, propose("2"))))
+	waiting = proposed.scheduled(succeed)
+	tr.check("cancel before a due message", waiting.forge(waiting.tx(processor, cancelUpgrade)))
+	tr.check("initiate before a due message", waiting.forge(waiting.tx(processor, initiate("2"))))
 
 	// The message becomes due in the last block of the old version, but waits until the new version is active.
 	due := c.run(schedule(2*time.Second, c.define("timer", emit("note", 50)))).prepared().initiated("2")
@@ -122,13 +131,22 @@ func confirmationCases(tr *transcript) {
 	tr.check("initiate with 1 of 2 listeners and 1 of 2 approvers", initiateAfter(listeners[0], approvers[0]))
 	tr.check("initiate with 2 of 2 listeners", initiateAfter(listeners...))
 	tr.check("initiate with 2 of 2 approvers", initiateAfter(approvers...))
+
+	first, second := c.tx(listeners[0], confirm("2", 1)), c.tx(listeners[1], confirm("2", 1))
+	tr.check("two confirmations", c.build(first, second))
+	tr.check("two confirmations in reverse order", c.build(second, first))
+
+	forced := newChain(tr.t, g).send(processor, `{"type":"propose_upgrade","version":"2","force":true}`).prepared()
+	last := forced.tx(processor, initiate("2"))
+	tr.check("initiate a forced upgrade without confirmations", forced.build(last))
+	tr.check("initiate a forced upgrade with 2 of 2 listeners", forced.build(first, second, last))
 }
 
 func rotationCases(tr *transcript) {
 	roots, successor := numberedWallets(2), newWallet("successor")
 	g := newGenesis()
 	g.Root = signerSet(2, roots...)
-	c := newChain(tr.t, g)
+	c := newChain(tr.t, g, chain.App{Version: "1", Loader: loader{}})
 	grant := func(key wallet, serial uint64, by ...wallet) block.Grant {
 		g := block.Grant{PublicKey: block.Key(key.id), Serial: serial}
 		for _, w := range by {
@@ -177,6 +195,25 @@ func rotationCases(tr *transcript) {
 	tr.check("root grant with a lower serial", rotate(byRoot, nobody, 4, roots...))
 	tr.check("root grant with the same serial", rotate(byRoot, nobody, 5, roots...))
 	tr.check("root grant with a higher serial", rotate(byRoot, nobody, 6, roots...))
+
+	due := c.scheduled(succeed)
+	tr.check("rotation before a due message", due.forge(due.tx(successor, message(due, valid, successor))))
+
+	// Only an account with a balance can change its keys.
+	addsKey := func(w wallet) outcome {
+		return rotated.run(mint(w.id, "native", "1")).prepared().send(w, addKey(bob.id))
+	}
+	tr.check("root key adds an account key", addsKey(roots[0]))
+	tr.check("old key adds an account key", addsKey(processor))
+	tr.check("new key adds an account key", addsKey(successor))
+
+	respond := func(w wallet) outcome {
+		tx := rotated.tx(alice, rotated.message("main", load("price")))
+		responses := fmt.Sprintf(`{"type":"oracle_responses","tx":"%s","responses":[{"request":"price","response":"MjA="}]}`, tx.Hash())
+		return rotated.forge(tx, w.sign(c.payload(w, "", responses)))
+	}
+	tr.check("old key signs oracle responses", respond(processor))
+	tr.check("new key signs oracle responses", respond(successor))
 
 	// Executing thousands of rotations would take too long, so these cases call the check that execution uses.
 	nthRotation := func(g block.Grant) func(int) outcome {
