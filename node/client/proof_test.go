@@ -294,6 +294,7 @@ func TestUnknownLayoutIsNotABadProof(t *testing.T) {
 		"account":         client.CheckAccount(&client.Account{Proof: &proof}),
 		"idempotency key": client.CheckKeyLookup(&api.KeyLookup{Proof: &proof}),
 		"map entry":       mapErr,
+		"state entry":     (&api.StateEntry{Proof: &proof}).Check(),
 	} {
 		if !errors.Is(err, api.ErrUnknownLayout) {
 			t.Errorf("%s: got %v, want ErrUnknownLayout", name, err)
