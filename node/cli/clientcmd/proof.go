@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -50,6 +51,9 @@ func newProofVerifyCmd(p *cmdutil.Program) *cobra.Command {
 				}
 			}
 			p, err := trust.VerifyProof(data, keys)
+			if errors.Is(err, api.ErrUnknownLayout) { // the proof may well be valid
+				return fmt.Errorf("%s: %w", args[0], err)
+			}
 			if err != nil {
 				return fmt.Errorf("%s is not a valid proof: %w", args[0], err)
 			}

@@ -180,6 +180,15 @@ func verifyProofArgs(t *testing.T, proof []byte, processor, genesis string) []st
 	return []string{"proof", "verify", file, "--processor-key", processor, "--genesis-hash", genesis}
 }
 
+func TestProofVerifyUnknownLayout(t *testing.T) {
+	proof := []byte(`{"header":{"height":5,"layout":3}}`)
+	anyHex := strings.Repeat("12", 32)
+	out := mustFail(t, verifyProofArgs(t, proof, anyHex, anyHex)...)
+	if !strings.Contains(out, api.ErrUnknownLayout.Error()) || strings.Contains(out, "not a valid proof") {
+		t.Errorf("got %q, want the advice to upgrade, without calling the proof invalid", out)
+	}
+}
+
 func TestProofVerifyKeyLookupVectors(t *testing.T) {
 	text, err := os.ReadFile("../../client/testdata/vectors.json")
 	if err != nil {
