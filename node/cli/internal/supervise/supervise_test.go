@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/baton-ha/baton/node/internal/pkg/timerslack"
 	"github.com/baton-ha/baton/raftify/pkg/mtls"
 )
 
@@ -91,6 +93,10 @@ func runWorker(acts []string) int {
 			return StatusRestart
 		case strings.HasPrefix(act, "exit:"): // like an application that calls os.Exit
 			return int(act[len("exit:")] - '0')
+		case act == "has-timer-slack":
+			if slack := timerslack.Current(); slack < timerslack.Slack {
+				err = errors.New("the timer slack is " + slack.String())
+			}
 		case act == "nonsense":
 			_, err = p.out.Write([]byte("nonsense\n"))
 		case act == "killed":
@@ -262,6 +268,13 @@ func TestWorkerRestart(t *testing.T) {
 	if n := strings.Count(r.log.String(), "the worker died"); n != 2 {
 		t.Errorf("log tells of %d deaths: %s", n, r.log.String())
 	}
+}
+
+func TestWorkerHasTimerSlack(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux has a timer slack")
+	}
+	start(t, "has-timer-slack+hello:first+killed", "has-timer-slack").end(0, 2)
 }
 
 // A supervisor publishes nothing for a worker that has not provided an exit notice. In particular, it does not reuse

@@ -7,10 +7,13 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"runtime"
 	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/internal/pkg/timerslack"
 )
 
 const (
@@ -174,7 +177,7 @@ func (s *supervisor) runWorker(ctx context.Context) (*exitStatus, error) {
 	cmd.Stdout, cmd.Stderr = s.opt.Stdout, s.opt.Stderr
 	cmd.Env = append(cmd.Environ(), s.opt.Env...)
 	cmd.ExtraFiles = []*os.File{workerOut, workerIn, s.memory, crash}
-	err = cmd.Start()
+	err = startWithTimerSlack(cmd)
 	_, _ = workerOut.Close(), workerIn.Close() // the worker has its own copies
 	if err != nil {
 		return nil, fmt.Errorf("start the worker: %w", err)
@@ -248,4 +251,12 @@ func (s *supervisor) relay(ctx context.Context, w *exitNotifier, m message) {
 	case m.sdNotifyState() != "":
 		s.opt.Notify(m.sdNotifyState())
 	}
+}
+
+// startWithTimerSlack starts cmd with a raised timer slack, which all of its threads inherit.
+func startWithTimerSlack(cmd *exec.Cmd) error {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	timerslack.Raise()
+	return cmd.Start()
 }
