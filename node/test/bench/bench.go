@@ -316,6 +316,11 @@ func (r *report) window(ctx context.Context, o options, s *system, n load.Shape,
 	if s.isBaton() && s.workload.AgedAccounts > 0 {
 		w.Checkpoints = o.checkpoints
 	}
+	if logsCheckpoints(s.name) {
+		for _, node := range s.Nodes {
+			w.Logs = append(w.Logs, node.Log)
+		}
+	}
 	had := sum(s.nonces)
 	var res *load.Result
 	added, err := r.Delays.measure(s, func() (err error) {

@@ -2,13 +2,17 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/config/provision"
+	"github.com/baton-ha/baton/node/internal/pkg/timerslack"
 	"github.com/baton-ha/baton/node/localnet"
 	"github.com/baton-ha/baton/node/test/bench/internal/load"
 	"github.com/baton-ha/baton/node/test/bench/internal/proc"
@@ -57,6 +61,7 @@ func TestCometExecutesTransfers(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := bed.systems[1]
+	checkTimerSlack(t, s)
 	send := func(chain string, node int, nonce uint64) error {
 		p, err := load.NewProbe(chain, 0, s.addrs()[node], nonce)
 		if err != nil {
@@ -86,5 +91,25 @@ func TestCometExecutesTransfers(t *testing.T) {
 	}
 	if err := send("other", 0, validators); err == nil {
 		t.Error("a transfer of another chain was acknowledged")
+	}
+}
+
+// checkTimerSlack verifies that every thread of a peer's first node has the timer slack of a baton node.
+func checkTimerSlack(t *testing.T, s *system) {
+	t.Helper()
+	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", s.Nodes[0].Process().PID()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, thread := range threads {
+		text, err := os.ReadFile("/proc/" + thread.Name() + "/timerslack_ns")
+		if errors.Is(err, os.ErrPermission) {
+			t.Log("only root can read the timer slack of another process")
+			return
+		}
+		slack, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+		if err != nil || time.Duration(slack) < timerslack.Slack {
+			t.Errorf("thread %s has a timer slack of %d ns (%v), want %v", thread.Name(), slack, err, timerslack.Slack)
+		}
 	}
 }

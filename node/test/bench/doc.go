@@ -12,8 +12,9 @@
 //   - "postgres-batch" differs only in that each front end combines concurrent requests into one database transaction.
 //
 // All systems run as real processes on loopback and fsync to the same disk. They share baton's HTTP server and receive
-// the same signed transactions, from a load generator in a separate process. Each round measures every system in turn.
-// The order alternates between rounds, so that background load affects all systems equally.
+// the same signed transactions, from a load generator in a separate process. All Go processes of the nodes have baton's
+// garbage collector tuning and timer slack. Each round measures every system in turn. The order alternates between
+// rounds, so that background load affects all systems equally.
 //
 // --clients selects the loads: single transactions, batches of transactions from different accounts, or transactions
 // with many transfers. --chart plots latency against throughput. --before adds a second baton binary to the same
@@ -42,8 +43,8 @@
 //
 // With a large state, checkpoints and the compactions after them are much of baton's work. A measurement of baton
 // therefore starts at a checkpoint, and ends at the first checkpoint that satisfies both --checkpoints and --measure.
-// PostgreSQL's checkpoints and hashicorp/raft's snapshots are normally minutes apart, so forcing one into a measurement
-// would overstate their cost. They are postponed beyond the run instead, which favours those systems.
+// PostgreSQL's checkpoints and hashicorp/raft's snapshots keep their default settings, so they are minutes apart, and
+// the report says how many rounds contained one. Any that run while another system is measured count as "other cores".
 //
 // # Other measurements
 //

@@ -8,8 +8,12 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime"
 	"syscall"
 
+	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/node/internal/pkg/gctune"
+	"github.com/baton-ha/baton/node/internal/pkg/timerslack"
 	"github.com/baton-ha/baton/node/test/bench/internal/baseline"
 	"github.com/baton-ha/baton/node/test/bench/internal/load"
 )
@@ -99,9 +103,17 @@ const (
 	peerPostgresBatch = "postgres-batch" // likewise, but concurrent requests share a database transaction
 )
 
+// logsCheckpoints reports whether the named system is a peer that logs its periodic checkpoints or snapshots.
+func logsCheckpoints(system string) bool {
+	return system == peerRaft || system == peerPostgres || system == peerPostgresBatch
+}
+
 func runPeer(ctx context.Context, run func(context.Context, baseline.Config) error, args []string) error {
 	if len(args) != 1 {
 		return errors.New("peer: want one config file")
+	}
+	if err := tuneRuntime(); err != nil {
+		return fmt.Errorf("peer: %w", err)
 	}
 	text, err := os.ReadFile(args[0])
 	if err != nil {
@@ -112,4 +124,22 @@ func runPeer(ctx context.Context, run func(context.Context, baseline.Config) err
 		return fmt.Errorf("peer: %w", err)
 	}
 	return run(ctx, cfg)
+}
+
+// tuneRuntime gives this process the timer slack and the garbage collector's pace of a baton node. The slack applies to
+// all threads only in a new program, so the process first executes itself again.
+func tuneRuntime() error {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	if timerslack.Raise() {
+		self, err := os.Executable()
+		if err != nil {
+			return err
+		}
+		return syscall.Exec(self, os.Args, os.Environ())
+	}
+	limits := settings.Default().Limits
+	stateCacheBytes, _ := limits.StateCache()
+	gctune.Start(stateCacheBytes)
+	return nil
 }

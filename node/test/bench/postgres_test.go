@@ -63,13 +63,23 @@ func TestPostgresLedger(t *testing.T) {
 		t.Error("a wrong balance was not detected")
 	}
 
+	db := connectToPrimary(t, s)
+	if _, err := db.Exec(ctx, "CHECKPOINT"); err != nil {
+		t.Fatal(err)
+	}
+	log, err := os.ReadFile(s.Nodes[0].Log)
+	for _, want := range []string{load.CheckpointStarting, load.CheckpointComplete} {
+		if !strings.Contains(string(log), want) {
+			t.Errorf("the primary's log lacks %q, so the report would miss its checkpoints (%v)", want, err)
+		}
+	}
+
 	stopProcess(s.Nodes[2].Process())
 	if got, err := postBatch(ctx, s.Nodes[0], payment(3, 0, 1)); err != nil || got[0] != "" {
 		t.Fatalf("a payment with one standby: %q, %v", got, err)
 	}
 	stopProcess(s.Nodes[1].Process())
 	go func() { _, _ = postBatch(ctx, s.Nodes[0], payment(4, 0, 1)) }()
-	db := connectToPrimary(t, s)
 	if err := localnet.Await(ctx, startTimeout, "a commit that waits for a standby", func() (waiting bool, err error) {
 		err = db.QueryRow(ctx, "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'SELECT pay%'").Scan(&waiting)
 		return waiting, err

@@ -23,6 +23,7 @@ func values(results []*load.Result, f func(*load.Result) float64) []float64 {
 }
 
 func p50(r *load.Result) float64         { return r.P50 }
+func p99(r *load.Result) float64         { return r.P99 }
 func perSecond(r *load.Result) float64   { return r.PerSecond }
 func usPerTx(r *load.Result) float64     { return r.ServerCores / r.PerSecond * 1e6 }
 func sleepsPerTx(r *load.Result) float64 { return r.SleepsPerTx }
@@ -57,7 +58,7 @@ func (r *report) print(out io.Writer, shapes []load.Shape) {
 				"%v\t%s\t%.0f\t%.0f%%\t%.2f\t%.2f\t%.0f\t%.1f\t%.0f\t%.0f\t%.1f\t%s\t"+
 					"%.2f\t%.2f\t%.2f\t%.1f\t%.0f\t%.0f\t\n",
 				n, s, m(perSecond), 100*noise(values(x, perSecond)),
-				m(p50), m(func(r *load.Result) float64 { return r.P99 }), m(usPerTx), m(busiestUs), m(leaderUs),
+				m(p50), m(p99), m(usPerTx), m(busiestUs), m(leaderUs),
 				m(followerUs), m(sleepsPerTx), r.fsyncs(s, n),
 				m(func(r *load.Result) float64 { return r.ServerCores }), m(func(r *load.Result) float64 {
 					return r.LoadCores
@@ -70,6 +71,7 @@ func (r *report) print(out io.Writer, shapes []load.Shape) {
 	}
 	_ = w.Flush() // stdout
 	r.printCheckpoints(out, shapes)
+	r.printPeerCheckpoints(out, shapes)
 	r.printDelays(out, shapes)
 	for _, n := range shapes {
 		if n.Clients == 1 {
@@ -112,6 +114,26 @@ func (r *report) printCheckpoints(out io.Writer, shapes []load.Shape) {
 					s, n, total.Checkpoints, total.Done, total.Seconds)
 			}
 		}
+	}
+}
+
+// printPeerCheckpoints prints how many of each peer's rounds contained a checkpoint or snapshot.
+func (r *report) printPeerCheckpoints(out io.Writer, shapes []load.Shape) {
+	for _, s := range r.Systems {
+		if !logsCheckpoints(s) {
+			continue
+		}
+		var counts []string
+		for _, n := range shapes {
+			rounds := 0
+			for _, x := range r.runs(s, n) {
+				if x.PeerCheckpoint {
+					rounds++
+				}
+			}
+			counts = append(counts, fmt.Sprintf("%d of %d with %v clients", rounds, r.Rounds, n))
+		}
+		fmt.Fprintf(out, "%s, rounds that contained a checkpoint or snapshot: %s\n", s, strings.Join(counts, ", "))
 	}
 }
 
@@ -194,8 +216,11 @@ func (r *report) printRatios(out io.Writer, other string, n load.Shape) {
 	lat, eachLat := ratio(p50)
 	cpu, _ := ratio(usPerTx)
 	sleeps, _ := ratio(sleepsPerTx)
-	fmt.Fprintf(out, "  %7v clients / %s: p50 x%.2f %s, tx/s x%.2f %s, CPU per tx x%.2f, thread sleeps per tx x%.2f\n",
-		n, other, lat, formatList(eachLat), tps, formatList(each), cpu, sleeps)
+	tail, _ := ratio(p99)
+	leader, _ := ratio(leaderUs)
+	fmt.Fprintf(out, "  %7v clients / %s: p50 x%.2f %s, p99 x%.2f, tx/s x%.2f %s, "+
+		"CPU per tx x%.2f (leader x%.2f), thread sleeps per tx x%.2f\n",
+		n, other, lat, formatList(eachLat), tail, tps, formatList(each), cpu, leader, sleeps)
 }
 
 func formatList(v []float64) string {

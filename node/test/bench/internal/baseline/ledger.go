@@ -1,11 +1,12 @@
 package baseline
 
 import (
-	"encoding/json"
+	"encoding/gob"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"strconv"
 	"sync"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/test/bench/internal/load"
 	"github.com/baton-ha/baton/node/test/internal/aged"
 )
 
@@ -25,8 +27,8 @@ var (
 
 // account is one account of the ledger.
 type account struct {
-	Nonce   uint64 `json:"nonce"`
-	Balance uint64 `json:"balance"`
+	Nonce   uint64
+	Balance uint64
 }
 
 // outcome is the result of one transaction.
@@ -182,6 +184,7 @@ func (l *ledger) account(key chain.PublicKey) api.Account {
 
 // Snapshot implements raft.FSM.
 func (l *ledger) Snapshot() (raft.FSMSnapshot, error) {
+	fmt.Fprintln(os.Stderr, load.CheckpointStarting)
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return &snapshot{Accounts: maps.Clone(l.accounts), Applied: l.applied}, nil
@@ -191,7 +194,7 @@ func (l *ledger) Snapshot() (raft.FSMSnapshot, error) {
 func (l *ledger) Restore(r io.ReadCloser) error {
 	defer r.Close() //nolint:errcheck // only read from
 	var s snapshot
-	if err := json.NewDecoder(r).Decode(&s); err != nil {
+	if err := gob.NewDecoder(r).Decode(&s); err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
 	l.mu.Lock()
@@ -202,17 +205,17 @@ func (l *ledger) Restore(r io.ReadCloser) error {
 }
 
 type snapshot struct {
-	Accounts map[chain.PublicKey]account `json:"accounts"`
-	Applied  uint64                      `json:"applied"`
+	Accounts map[chain.PublicKey]account
+	Applied  uint64
 }
 
 // Persist implements raft.FSMSnapshot.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
-	if err := json.NewEncoder(sink).Encode(s); err != nil {
+	if err := gob.NewEncoder(sink).Encode(s); err != nil {
 		return errors.Join(fmt.Errorf("snapshot: %w", err), sink.Cancel())
 	}
 	return sink.Close()
 }
 
 // Release implements raft.FSMSnapshot.
-func (s *snapshot) Release() {}
+func (s *snapshot) Release() { fmt.Fprintln(os.Stderr, load.CheckpointComplete) }

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"testing"
 
@@ -59,5 +60,32 @@ func TestBatchRejectsOnlyTheForgedTransfer(t *testing.T) {
 	}
 	if got := l.account(chain.PublicKey(config.PublicKey(key))).Nonce; got != forged {
 		t.Errorf("the nonce is %d, want %d", got, forged)
+	}
+}
+
+func TestSnapshotRestoresTheAccounts(t *testing.T) {
+	saved := &ledger{accounts: map[chain.PublicKey]account{{1}: {Nonce: 2, Balance: 3}, {4}: {Balance: 5}}, applied: 6}
+	store := raft.NewInmemSnapshotStore()
+	sink, err := store.Create(raft.SnapshotVersionMax, saved.applied, 1, raft.Configuration{}, 0, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := saved.Snapshot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Persist(sink); err != nil {
+		t.Fatal(err)
+	}
+	_, r, err := store.Open(sink.ID())
+	if err != nil {
+		t.Fatal(err)
+	}
+	restored := &ledger{}
+	if err := restored.Restore(r); err != nil {
+		t.Fatal(err)
+	}
+	if !maps.Equal(restored.accounts, saved.accounts) || restored.applied != saved.applied {
+		t.Errorf("restored %v at %d, want %v at %d", restored.accounts, restored.applied, saved.accounts, saved.applied)
 	}
 }

@@ -166,8 +166,6 @@ func (n *Node) startRaft() (stop func(), err error) {
 	// These settings are the fastest for this load: one fsync and one message cover all waiting entries.
 	cfg.MaxAppendEntries = 1024
 	cfg.BatchApplyCh = true
-	// By default, raft takes a snapshot every two to four minutes, which is usually while another system is measured.
-	cfg.SnapshotInterval = 24 * time.Hour
 	n.raft, err = raft.NewRaft(cfg, n.ledger, store, store, snaps, trans)
 	if err != nil {
 		return nil, fmt.Errorf("raft: %w", err)

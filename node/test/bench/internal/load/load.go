@@ -103,6 +103,8 @@ type Window struct {
 	// Checkpoints, if positive, extends the measurement of a baton cluster to at least this many whole checkpoint
 	// intervals. With a large state, a fixed duration would include an arbitrary share of the checkpoints' cost.
 	Checkpoints int `json:"checkpoints"`
+	// Logs lists the log files of a peer whose checkpoints are to be reported in [Result.PeerCheckpoint].
+	Logs []string `json:"logs"`
 }
 
 // Result contains the measurements of a window, excluding the warm-up. Done, PerSecond, SleepsPerTx and PerBlock count
@@ -130,6 +132,8 @@ type Result struct {
 	Elections int
 	// Checkpoints is the number of checkpoint intervals in the measurement. It is 0 without [Window.Checkpoints].
 	Checkpoints int
+	// PeerCheckpoint is true if [Window.Logs] show that a checkpoint or snapshot ran during the measurement.
+	PeerCheckpoint bool
 	// FsyncDelay and RoundTripDelay are the mean delays that were added, warm-up included. The caller sets them.
 	FsyncDelay, RoundTripDelay time.Duration
 	// Nonces is the number of acknowledged transactions of each account in all windows so far.
@@ -245,6 +249,10 @@ func (g *generator) run(ctx context.Context, w Window) (*Result, error) {
 	if err := w.awaitWarmUp(ctx, watched); err != nil {
 		return nil, err
 	}
+	loggedBefore, err := countCheckpoints(w.Logs)
+	if err != nil {
+		return nil, err
+	}
 	before, err := proc.Read(w.PIDs)
 	if err != nil {
 		return nil, err
@@ -257,10 +265,15 @@ func (g *generator) run(ctx context.Context, w Window) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	loggedAfter, err := countCheckpoints(w.Logs)
+	if err != nil {
+		return nil, err
+	}
 	stop.Store(true)
 	running.Wait()
 	r := collect(clients, before, after)
 	r.Nonces, r.Checkpoints = nonces, checkpoints
+	r.PeerCheckpoint = loggedAfter.runningSince(loggedBefore)
 	g.rates[kind] = r.PerSecond
 	return r, nil
 }
