@@ -60,10 +60,12 @@ func (r *reader) hash() (h Hash) {
 	return h
 }
 
-func (r *reader) string() string {
+func (r *reader) string() string { return string(r.stringBytes()) }
+
+func (r *reader) stringBytes() []byte {
 	n := int(r.u16())
 	if r.err == nil && n > MaxStringBytes {
 		r.err = fmt.Errorf("string of %d bytes: %w", n, ErrTooLarge)
 	}
-	return string(r.take(n))
+	return r.take(n)
 }
