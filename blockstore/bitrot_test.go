@@ -232,8 +232,7 @@ func largeChild(parent *block.Block) *block.Block {
 	h.Parent, h.Height = parent.Hash(), h.Height+1
 	var txs []*block.Tx
 	for i := range 2 {
-		payload := make([]byte, block.MaxPayloadBytes)
-		payload[0] = byte(i)
+		payload := incompressible(block.MaxPayloadBytes, i)
 		txs = append(txs, block.SignTx(testKey, payload))
 	}
 	return block.New(h, txs)

@@ -326,8 +326,7 @@ func TestCrashAfterLargeGroup(t *testing.T) {
 		h.Parent, h.Height = parent.Hash(), h.Height+1
 		var txs []*block.Tx
 		for j := range 6 {
-			payload := make([]byte, 64<<10)
-			payload[0], payload[1] = byte(i), byte(j)
+			payload := incompressible(64<<10, 6*i+j)
 			txs = append(txs, block.SignTx(testKey, payload))
 		}
 		parent = block.New(h, txs)

@@ -12,10 +12,10 @@ import (
 func TestUnsupportedFormatIsNotTouched(t *testing.T) {
 	fs, _ := goodDir(t)
 	for text, want := range map[string]string{
-		"9\n": "it has format 9, but this binary supports only format 8: use the release that wrote",
-		"7\n": "it has format 7, but this binary supports only format 8: use the release that wrote",
-		"x\n": `file format contains "x\n", want a number such as 8`,
-		"":    `file format contains ""`,
+		"10\n": "it has format 10, but this binary supports only format 9: use the release that wrote",
+		"8\n":  "it has format 8, but this binary supports only format 9: use the release that wrote",
+		"x\n":  `file format contains "x\n", want a number such as 9`,
+		"":     `file format contains ""`,
 	} {
 		writeFile(t, fs, formatName, []byte(text))
 		changes := 0
@@ -37,7 +37,7 @@ func TestUnsupportedFormatIsNotTouched(t *testing.T) {
 			t.Errorf("%q: %d operations that change the disk", text, changes)
 		}
 	}
-	writeFile(t, fs, formatName, []byte("8\n"))
+	writeFile(t, fs, formatName, []byte("9\n"))
 	mustOpen(t, fs)
 }
 
@@ -48,7 +48,7 @@ func TestLostFormatFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustOpen(t, fs)
-	if got := string(readFile(t, fs, formatName)); got != "8\n" {
+	if got := string(readFile(t, fs, formatName)); got != "9\n" {
 		t.Errorf("format %q", got)
 	}
 }

@@ -107,6 +107,8 @@ func chain(n int) []*block.Block {
 	return blocks
 }
 
+func encodeBlock(b *block.Block) []byte { return new(recordCodec).encodeBlock(b) }
+
 func signed(blocks ...*block.Block) []Signed {
 	var out []Signed
 	for _, b := range blocks {

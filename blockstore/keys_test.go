@@ -64,7 +64,9 @@ func FuzzRecords(f *testing.F) {
 		s, err := decodeSignature(rec)
 		same("signature", s[:], err)
 		if blk, err := decodeBlock(b.Header.Height, rec); err == nil {
-			same("block", encodeBlock(blk), nil)
+			if hash := blk.Hash(); rec[len(hash)] == tagPlain { // a block has many valid compressed forms
+				same("block", blk.Append(append(hash[:], tagPlain)), nil)
+			}
 		}
 		if _, err := keyHeight(rec); (err == nil) != (len(rec) == 9) {
 			t.Errorf("keyHeight(%x): %v", rec, err)

@@ -23,7 +23,7 @@ func TestPayloadLooksLikeRecord(t *testing.T) {
 		return mem.CrashClone(vfs.CrashCloneCfg{}), b // keeps only what the store has synced
 	}
 	// An attacker can compute the file offset at which a payload starts. The test finds it by writing a probe payload.
-	payload := bytes.Repeat([]byte{7}, 3*pageBytes)
+	payload := incompressible(3*pageBytes, 0)
 	disk, _ := crashed(payload)
 	begin := bytes.Index(readFile(t, disk, journalName), payload)
 	if begin < 0 {
@@ -35,13 +35,16 @@ func TestPayloadLooksLikeRecord(t *testing.T) {
 			directory: dirID{1, 2, 3}, mirrorBytes: testRing, at: uint32(at), number: 1 << 62,
 			sessionStart: 1,
 		}
-		copy(payload[at-begin:], r.encode(nil))
+		copy(payload[at-begin:], r.encode(nil)[:recordHeaderBytes+checksumBytes]) // without the compressible padding
 		forged++
 	}
 	if forged == 0 {
 		t.Fatal("no page begins in the payload")
 	}
 	disk, b := crashed(payload)
+	if !bytes.Contains(encodeBlock(b), payload) {
+		t.Fatal("the forged payload was compressed")
+	}
 	for start := range 2 {
 		s, err := Open(testOptions(disk))
 		if err != nil {

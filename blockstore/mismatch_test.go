@@ -41,7 +41,8 @@ func TestReadsDetectWrongRecords(t *testing.T) {
 		}
 		return err == nil
 	}
-	wrongHash := put(heightKey(spaceBlock, 3), slices.Concat(encodeBlock(b)[:block.HashBytes], sibling(b).Encode()))
+	wrongHash := put(heightKey(spaceBlock, 3),
+		slices.Concat(encodeBlock(b)[:block.HashBytes], encodeBlock(sibling(b))[block.HashBytes:]))
 	wrongHeight := put(heightKey(spaceBlock, 3), encodeBlock(l.blocks[2]))
 	for name, c := range map[string]struct {
 		edit     func(*pebble.DB) error

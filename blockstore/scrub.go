@@ -41,8 +41,8 @@ func (s *Store) SaveScrubPosition(p ScrubPosition) {
 // much cheaper than [Store.CheckBlock], because it reads sequentially: it skips the indexes that are keyed by hash, and
 // relies on Pebble's checksums instead of verifying signatures.
 //
-// It returns the hash of the block before first, and the number of bytes read. ok is false if any record is missing,
-// unreadable or corrupt, in which case CheckBlock can identify the problem.
+// It returns the hash of the block before first, and the number of bytes checked, after decompression. ok is false if
+// any record is missing, unreadable or corrupt, in which case CheckBlock can identify the problem.
 func (s *Store) ScanBlocks(first, last block.Height, want block.Hash) (parent block.Hash, size int, ok bool) {
 	// scan passes the records of one key space to valid, and returns their number, or -1 if any is bad.
 	scan := func(space byte, valid func(i int, rec []byte) bool) (n int) {
@@ -73,8 +73,8 @@ func (s *Store) ScanBlocks(first, last block.Height, want block.Hash) (parent bl
 		if err != nil {
 			return false
 		}
-		size += events.Size()
-		hashes[i] = block.Hash(rec) // verified by decodeBlock
+		size += block.HashBytes + b.Size() + events.Size() - len(rec) // scan adds the size of rec
+		hashes[i] = block.Hash(rec)                                   // verified by decodeBlock
 		if i == 0 {
 			parent = b.Header.Parent
 		}

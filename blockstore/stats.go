@@ -12,7 +12,7 @@ type Stats struct {
 	Batches, Groups, Syncs uint64
 	// LogSyncs is the number of background syncs of Pebble's WAL.
 	LogSyncs uint64
-	// Bytes is the size of all groups, before compression and framing.
+	// Bytes is the size of all groups, with their large records compressed, and without framing.
 	Bytes uint64
 	// LastSync is how long the most recent synced write group waited for its fdatasync. TotalSync is the sum over all
 	// groups.
