@@ -172,7 +172,7 @@ func TestMemoryIsBoundedWithAStateLargerThanTheCache(t *testing.T) {
 	}
 	const cacheBytes, seal = 256 << 10, 128 << 10
 	store := newMemStore()
-	m := Empty(store, WithCacheBytes(cacheBytes), WithFreezeEvery(0, seal))
+	m := Empty(store, WithCacheBytes(cacheBytes), WithFreezeBytes(seal))
 	rng := rand.New(rand.NewPCG(6, 6))
 	const accounts = 15_000
 	key := func(i int) []byte { return fmt.Appendf(nil, "account %016x", uint64(i)*0x9e3779b97f4a7c15) }

@@ -17,7 +17,7 @@
 //	              │                              │
 //	              └─ replaced before a Save      └─ retired by a later map: Save lists it, the caller deletes it
 //
-// Saving is cheapest for maps that were marked for saving in advance, or frozen ([Map.Freeze], [WithFreezeEvery]).
+// Saving is cheapest for maps that were marked for saving in advance, or frozen ([Map.Freeze], [WithFreezeBytes]).
 // Memory use consists of the nodes created since the last save ([Map.NewBytes]) and the cache ([WithCacheBytes]), and
 // does not grow with the number of entries.
 //

@@ -45,7 +45,8 @@ func TestRetiredNodesAreExact(t *testing.T) {
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		store := newMemStore()
-		opts := []Option{WithCacheBytes([]int64{0, 30000}[seed%2]), WithFreezeEvery(1+rng.IntN(6), 20000)}
+		opts := []Option{WithCacheBytes([]int64{0, 30000}[seed%2]), WithFreezeBytes(20000)}
+		freezeOneIn := 1 + rng.IntN(6)
 		m, want := Empty(store, opts...), map[string]string{}
 		var saved []savedMap
 		var saving *Map // saved, but MarkStored has not been called yet
@@ -72,6 +73,9 @@ func TestRetiredNodesAreExact(t *testing.T) {
 			next, batch := randomStep(t, rng, m, want)
 			if rng.IntN(5) == 0 { // an abandoned fork
 				next, batch = randomStep(t, rng, m, want)
+			}
+			if rng.IntN(freezeOneIn) == 0 {
+				next = next.Freeze()
 			}
 			candidate, content, requested := next, batch, seed >= 10 && rng.IntN(6) == 0
 			if requested {
@@ -202,14 +206,14 @@ func TestSaveFailsAndIsRepeated(t *testing.T) {
 }
 
 func TestFreezePolicy(t *testing.T) {
-	m := Empty(nil, WithFreezeEvery(3, 0))
+	m := Empty(nil, WithFreezeRule(func(i Interval) bool { return i.Height%3 == 2 }))
 	for i := range 9 {
-		m = mustUpdate(t, m, Change{Key: []byte("k"), Value: fmt.Append(nil, i)})
+		m = mustUpdate(t, m, Change{Key: []byte("k"), Value: fmt.Append(nil, i)}).FreezeIfDue(Interval{Height: uint64(i)})
 		if m.Frozen() != (i%3 == 2) {
 			t.Errorf("after update %d: sealed %t", i+1, m.Frozen())
 		}
 	}
-	m = Empty(nil, WithFreezeEvery(0, 10_000))
+	m = Empty(nil, WithFreezeBytes(10_000))
 	i := 0
 	for ; !m.Frozen(); i++ {
 		if m.NewBytes() >= 10_000 {
@@ -229,13 +233,41 @@ func TestFreezePolicy(t *testing.T) {
 	}
 }
 
+// NewBytes decides when a map is frozen, so it must depend neither on node ids nor on how fast a checkpoint is written.
+func TestNewBytesIsIndependentOfTheStore(t *testing.T) {
+	newBytes := func(firstID NodeID, stored bool) int64 {
+		changes := make([]Change, 1000)
+		for i := range changes {
+			changes[i] = Change{Key: fmt.Append(nil, i), Value: make([]byte, 2*maxInlineBytes)}
+		}
+		store := newMemStore()
+		m := mustUpdate(t, Empty(store), changes...).Freeze()
+		if _, err := m.Save(firstID, func(id NodeID, rec []byte) error {
+			store.nodes[id] = rec
+			return nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+		if stored {
+			m.MarkStored()
+		}
+		return mustUpdate(t, m, Change{Key: []byte("500"), Value: []byte("changed")}).NewBytes()
+	}
+	if unsaved, young, old := newBytes(1, false), newBytes(1, true), newBytes(1<<40, true); young != unsaved || old != unsaved {
+		t.Errorf("new bytes: %d during a checkpoint, %d after it and %d with high ids; want them equal", unsaved, young, old)
+	}
+}
+
 // UnsavedBytes covers what Save writes, even if frozen maps were skipped or an unfrozen map was saved.
 func TestUnsavedBytes(t *testing.T) {
 	const valueBytes = 1000
 	store := newMemStore()
-	m, next := Empty(store, WithFreezeEvery(10, 0)), NodeID(1)
+	m, next := Empty(store), NodeID(1)
 	for i := 1; i <= 60; i++ {
 		m = mustUpdate(t, m, Change{Key: fmt.Append(nil, i), Value: make([]byte, valueBytes)})
+		if i%10 == 0 {
+			m = m.Freeze()
+		}
 		if !slices.Contains([]int{25, 27, 30, 60}, i) {
 			continue
 		}

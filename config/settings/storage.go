@@ -22,12 +22,14 @@ type State struct {
 	// Archive keeps every state checkpoint, regardless of state.keep. That includes the checkpoints that API
 	// clients cause by holding a height, at most one every 2 seconds.
 	Archive bool `json:"archive"`
-	// CheckpointBlocks is the number of blocks after which the state is written to disk as a checkpoint. After a
-	// restart, the node reapplies the results of at most this many blocks, plus any blocks that arrived while the
-	// checkpoint was being written.
+	// CheckpointBlocks is the maximum number of blocks between two checkpoints, which write the state to disk. A node
+	// writes a checkpoint at every multiple of this height, and also at every multiple of 1,000 if the chain produces
+	// at most 1,000 blocks per minute. It writes an additional checkpoint when the changed state reaches its memory
+	// limit (see limits.state_cache_bytes), or after 256 MiB of write sets and events, which a restart has to reapply.
+	// Use the same value on all nodes, so that a new node can download one state from several of them.
 	CheckpointBlocks int `json:"checkpoint_blocks" unit:"blocks"`
 	// CheckpointBytes is the amount of changed state in memory that triggers a checkpoint. With a slow disk, the node
-	// may hold a few times this amount.
+	// may hold a few times this amount. If it is 0, [Sections.CheckpointBytes] derives it from the state cache.
 	CheckpointBytes int `json:"-"`
 }
 
@@ -35,7 +37,9 @@ type State struct {
 func (s *State) check(p *Problems) {
 	p.CheckRange("state.keep", s.Keep, 1, 1<<20)
 	p.CheckRange("state.checkpoint_blocks", s.CheckpointBlocks, 1, 1<<20)
-	p.CheckRange("State.CheckpointBytes", s.CheckpointBytes, minCacheBytes, math.MaxInt32)
+	if s.CheckpointBytes != 0 {
+		p.CheckRange("State.CheckpointBytes", s.CheckpointBytes, minCacheBytes, math.MaxInt32)
+	}
 }
 
 // MapOptions returns the options for the Merkle map that holds the state: its cache size and checkpoint thresholds.
@@ -43,7 +47,8 @@ func (s *Sections) MapOptions() []merkle.Option {
 	cacheBytes, _ := s.Limits.StateCache()
 	return []merkle.Option{
 		merkle.WithCacheBytes(int64(cacheBytes)),
-		merkle.WithFreezeEvery(s.State.CheckpointBlocks, int64(s.State.CheckpointBytes)),
+		merkle.WithFreezeBytes(int64(s.CheckpointBytes())),
+		merkle.WithFreezeRule(s.State.IsCheckpointDue),
 	}
 }
 

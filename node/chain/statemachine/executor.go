@@ -344,8 +344,11 @@ func (ex *execution) finish() (*State, error) {
 	if err != nil {
 		return nil, err
 	}
-	if ex.upgrade {
+	writeSet := encodeWriteSet(changes, false)
+	interval := ex.parent.intervalUpTo(ex.height, ex.timeMs, len(writeSet)+events.Size())
+	if tree = tree.FreezeIfDue(interval); ex.upgrade || tree.Frozen() {
 		tree = tree.Freeze()
+		writeSet[freezeFlagOffset] = 1
 	}
 	p := ex.parent.params
 	if ex.paramsChanged {
@@ -365,6 +368,6 @@ func (ex *execution) finish() (*State, error) {
 	}
 	return &State{
 		height: ex.height, timeMs: ex.timeMs, tree: tree, params: p, events: events,
-		writeSet: encodeWriteSet(changes, ex.upgrade), changes: len(changes),
+		writeSet: writeSet, changes: len(changes), interval: interval,
 	}, nil
 }

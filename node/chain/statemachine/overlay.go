@@ -432,7 +432,7 @@ func (o *overlay) commit() (*merkle.Map, []merkle.Change, error) {
 		}
 	}
 	slices.SortFunc(changes, func(a, b merkle.Change) int { return bytes.Compare(a.Key, b.Key) })
-	tree, err := o.base.UpdateWith(o.workers, changes, 1)
+	tree, err := o.base.UpdateWith(o.workers, changes)
 	if err != nil {
 		return nil, nil, fmt.Errorf("update state: %w", err)
 	}

@@ -121,6 +121,7 @@ type State struct {
 	writeSet  []byte // the block's encoded changes; nil if created by LoadState
 	changes   int    // the number of entries in writeSet
 	adopted   bool
+	interval  merkle.Interval // the blocks since the previous state that was loaded or marked for a checkpoint
 
 	genesisAccesses int
 }

@@ -15,10 +15,14 @@ import (
 // writeSetVersion is the first byte of an encoded write set. FORMAT.md specifies the layout.
 const writeSetVersion = 1
 
+// freezeFlagOffset is the position of the byte that marks a block whose state is due for a checkpoint. A restart reads
+// the mark, because it cannot tell from merged write sets after which block the new state reached its memory limit.
+const freezeFlagOffset = 1
+
 var errWriteSet = errors.New("the stored result does not reproduce the state of its block")
 
-// encodeWriteSet encodes the state changes made by a block. freeze marks a block whose state must be checkpointed
-// immediately.
+// encodeWriteSet encodes the state changes made by a block. freeze marks a block whose state is due for a
+// checkpoint.
 func encodeWriteSet(changes []merkle.Change, freeze bool) []byte {
 	size := 2
 	for _, c := range changes {
@@ -26,7 +30,7 @@ func encodeWriteSet(changes []merkle.Change, freeze bool) []byte {
 	}
 	buf := append(make([]byte, 0, size), writeSetVersion, 0)
 	if freeze {
-		buf[1] = 1
+		buf[freezeFlagOffset] = 1
 	}
 	for _, c := range changes {
 		buf = append(binary.AppendUvarint(buf, uint64(len(c.Key))), c.Key...)
@@ -41,10 +45,10 @@ func encodeWriteSet(changes []merkle.Change, freeze bool) []byte {
 
 // decodeWriteSet decodes the output of encodeWriteSet. The changes share memory with data.
 func decodeWriteSet(data []byte) (changes []merkle.Change, freeze bool, err error) {
-	if len(data) < 2 || data[0] != writeSetVersion || data[1] > 1 {
+	if len(data) < 2 || data[0] != writeSetVersion || data[freezeFlagOffset] > 1 {
 		return nil, false, errWriteSet
 	}
-	freeze = data[1] == 1
+	freeze = data[freezeFlagOffset] == 1
 	for data = data[2:]; len(data) > 0; {
 		var c merkle.Change
 		size, n := binary.Uvarint(data)
@@ -86,6 +90,20 @@ func (s *State) ResultBytes() int {
 	return size
 }
 
+// intervalUpTo extends the checkpoint interval by the blocks after s, up to the block with the given height and time.
+// resultBytes is the size of their write sets and events.
+func (s *State) intervalUpTo(height block.Height, timeMs int64, resultBytes int) merkle.Interval {
+	i := s.interval
+	if s.tree.Frozen() {
+		i = merkle.Interval{}
+	}
+	i.Height = uint64(height)
+	i.Blocks += uint64(height - s.height)
+	i.ElapsedMs += timeMs - s.timeMs
+	i.ResultBytes += int64(resultBytes)
+	return i
+}
+
 // resultStore provides the stored results of recent blocks. It is implemented by *blockstore.Store.
 type resultStore interface {
 	Result(h block.Height) (block.Result, error)
@@ -122,7 +140,7 @@ type chainStore interface {
 
 // RestoreMerged fast-forwards parent through this node's stored blocks, up to height upTo at most. It merges their
 // stored results, so that it hashes the tree once instead of once per block (PROTOCOL A1). It stops before a block
-// whose state must be checkpointed immediately, or whose result is missing or unreadable. The returned state has no
+// whose state was due for a checkpoint, or whose result is missing or unreadable. The returned state has no
 // [State.Result].
 //
 // If the merged state does not match the header of the last block, RestoreMerged returns parent. The caller can then
@@ -132,7 +150,7 @@ func (e *Executor) RestoreMerged(parent *State, upTo block.Height, store chainSt
 	if err != nil || !e.CanExecute(parent) {
 		return parent
 	}
-	changes, last, events := mergeResults(store, parent.height, upTo, events)
+	changes, last, events, resultBytes := mergeResults(store, parent.height, upTo, events)
 	if last == parent.height {
 		return parent
 	}
@@ -140,11 +158,12 @@ func (e *Executor) RestoreMerged(parent *State, upTo block.Height, store chainSt
 	if err != nil || b.Header.ChainVersion != parent.ChainVersion() || b.Header.EventsHash != events {
 		return parent
 	}
-	tree, err := parent.tree.UpdateWith(e.workers, changes, int(last-parent.height))
+	tree, err := parent.tree.UpdateWith(e.workers, changes)
 	if err != nil || tree.Root() != b.Header.StateRoot {
 		return parent
 	}
 	next := &State{height: last, blockHash: b.Hash(), timeMs: b.Header.TimeMs, tree: tree}
+	next.interval = parent.intervalUpTo(last, next.timeMs, resultBytes)
 	if next.params, err = readTreeParams(tree); err != nil {
 		return parent
 	}
@@ -153,10 +172,10 @@ func (e *Executor) RestoreMerged(parent *State, upTo block.Height, store chainSt
 
 // mergeResults merges the write sets of the blocks after height above, stopping where [Executor.RestoreMerged]
 // describes. events is the events hash as of that height. It returns the merged changes, the height of the last merged
-// block, and the events hash as of that block. Each block's events include the previous hash, so the returned hash
-// covers all blocks in between.
+// block, the events hash as of that block, and the size of the merged results. Each block's events include the
+// previous hash, so the returned hash covers all blocks in between.
 func mergeResults(store resultStore, above, upTo block.Height, events block.Hash) (
-	_ []merkle.Change, last block.Height, _ block.Hash,
+	_ []merkle.Change, last block.Height, _ block.Hash, resultBytes int,
 ) {
 	merged := map[string]merkle.Change{}
 	for last = above; last < upTo; last++ {
@@ -174,8 +193,9 @@ func mergeResults(store resultStore, above, upTo block.Height, events block.Hash
 		if r.Events != nil {
 			events = r.Events.Hash()
 		}
+		resultBytes += len(r.WriteSet) + r.Events.Size()
 	}
-	return slices.Collect(maps.Values(merged)), last, events
+	return slices.Collect(maps.Values(merged)), last, events, resultBytes
 }
 
 // withResult applies the stored result r to s, and returns the state after b. It returns an error if the outcome does
@@ -185,7 +205,7 @@ func (s *State) withResult(b *block.Block, r block.Result, workers parallel.Work
 	if err != nil {
 		return nil, err
 	}
-	tree, err := s.tree.UpdateWith(workers, changes, 1)
+	tree, err := s.tree.UpdateWith(workers, changes)
 	if err != nil {
 		return nil, err
 	}
@@ -193,12 +213,13 @@ func (s *State) withResult(b *block.Block, r block.Result, workers parallel.Work
 	if h.Parent != s.blockHash || tree.Root() != h.StateRoot || h.CheckEvents(r.Events) != nil {
 		return nil, errWriteSet
 	}
-	if freeze {
+	interval := s.intervalUpTo(h.Height, h.TimeMs, len(r.WriteSet)+r.Events.Size())
+	if tree = tree.FreezeIfDue(interval); freeze {
 		tree = tree.Freeze()
 	}
 	next := &State{
 		height: h.Height, blockHash: b.Hash(), timeMs: h.TimeMs, tree: tree, events: r.Events, writeSet: r.WriteSet,
-		changes: len(changes),
+		changes: len(changes), interval: interval,
 	}
 	next.params, err = readTreeParams(tree)
 	return next, err

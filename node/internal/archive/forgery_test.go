@@ -150,7 +150,10 @@ func TestImportChecksState(t *testing.T) {
 }
 
 func TestImportRefusesForks(t *testing.T) {
-	ctx, src, im := t.Context(), source(t, 14), newImporter(t, genesis())
+	ctx, src, noCheckpoints := t.Context(), source(t, 14), limits()
+	noCheckpoints.State.CheckpointBlocks = 1000 // a checkpoint would flush the buffered block
+	im, err := NewImporter(ctx, newImporter(t, genesis()).store, executor(t, genesis()), noCheckpoints)
+	must(t, err)
 	genuine, fork := editSource(t, src, processor, keepHeader).final, editSource(t, src, processor, changeProposer).final
 	im.RejectAbandoned(9, genuine.Block.Header.Term)
 	wantError(t, "abandoned term", im.Read(ctx, bytes.NewReader(export(t, src, Range{}))), "block 10 is on a fork")
@@ -162,7 +165,7 @@ func TestImportRefusesForks(t *testing.T) {
 
 	other := genesis()
 	other.ChainID = "other"
-	_, err := NewImporter(ctx, im.store, executor(t, other), limits())
+	_, err = NewImporter(ctx, im.store, executor(t, other), limits())
 	wantError(t, "resuming with another genesis file", err, "the directory has genesis hash")
 }
 

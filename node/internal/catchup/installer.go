@@ -241,7 +241,7 @@ func (i *Installer) isObserver() bool {
 
 // needsSnapshot reports whether this node should look for a snapshot. An observer does so whenever a peer is ahead of
 // it, and a follower whenever it cannot reproduce a block. If the sync mode allows it, a follower also looks for a
-// snapshot when it needs blocks that a peer has pruned, or lags by more than one checkpoint interval and PreferBlocks
+// snapshot when it needs blocks that a peer has pruned, or lags by more than [Deps.SnapshotLag] and PreferBlocks
 // is not set. If the sync mode gives a start height, a node without blocks instead waits until a peer has reached that
 // height.
 //
@@ -263,7 +263,7 @@ func (i *Installer) needsSnapshot() bool {
 	}
 	local := i.deps.Chain.Height()
 	return i.needsPrunedBlocks(local) ||
-		!i.cfg.PreferBlocks && i.deps.Follower.HighestPeer() > local+i.deps.CheckpointEvery
+		!i.cfg.PreferBlocks && i.deps.Follower.HighestPeer() > local+i.deps.SnapshotLag
 }
 
 // needsPrunedBlocks reports whether a peer has pruned blocks that this node needs in order to advance from its final
@@ -302,12 +302,22 @@ func (i *Installer) findSnapshotOffer(ctx context.Context) (fastsync.Offer, erro
 	case from > 0:
 		return i.deps.Snapshots.OfferAt(ctx, from)
 	}
-	return i.deps.Snapshots.LatestOffer(ctx)
+	offer, err := i.deps.Snapshots.LatestOffer(ctx)
+	if err != nil || i.deps.Members == nil || i.checkWorthInstalling(offer.Final.Block.Header.Height) == nil {
+		return offer, err
+	}
+	// The latest checkpoint of a fast chain can be many thousands of blocks old. A member that is far behind therefore
+	// asks for a newer one, and keeps replaying blocks in the meantime.
+	least := i.deps.Chain.Height() + i.deps.SnapshotLag + 1
+	if !i.isObserver() && i.deps.Follower.HighestPeer() >= least+i.deps.SnapshotLag {
+		return i.deps.Snapshots.OfferAtLeast(ctx, least, 0)
+	}
+	return offer, nil
 }
 
 // checkWorthInstalling returns errReplayPreferred if the snapshot at height h is not worth transferring.
 //
-// The decision is based on the number of missing blocks. A node that lags by at most one checkpoint interval replays
+// The decision is based on the number of missing blocks. A node that lags by at most [Deps.SnapshotLag] replays
 // them. A node that lags further installs the snapshot, which at worst means transferring the difference from its
 // local state: a few Merkle tree nodes per missed transaction, without transaction bodies or signatures. That is
 // cheaper than fetching the blocks, except after a large genesis, which is itself a checkpoint.
@@ -317,7 +327,7 @@ func (i *Installer) checkWorthInstalling(h block.Height) error {
 	case h <= i.deps.Store.Committed().Height:
 		return fmt.Errorf("%w: the latest snapshot offered is at height %d, and this node is at height %d",
 			errReplayPreferred, h, local)
-	case i.isObserver(), i.needsPrunedBlocks(local), blocked, i.cfg.Mode.From() > 0, h > local+i.deps.CheckpointEvery:
+	case i.isObserver(), i.needsPrunedBlocks(local), blocked, i.cfg.Mode.From() > 0, h > local+i.deps.SnapshotLag:
 		return nil
 	}
 	return errReplayPreferred

@@ -100,7 +100,7 @@ func newInstaller(t *testing.T, cfg settings.Sync, o *fakePeers) (*Installer, *f
 		view: replication.View{Role: core.RoleFollower, Members: 3, Leader: "node2"},
 	}
 	return NewInstaller(cfg, Deps{
-		Store: s, Snapshots: o, Members: o, CheckpointEvery: 10, Chain: n, Follower: n, Election: n, Owner: n,
+		Store: s, Snapshots: o, Members: o, SnapshotLag: 10, Chain: n, Follower: n, Election: n, Owner: n,
 	}), n
 }
 
@@ -150,6 +150,31 @@ func TestOfferAboveARefusedBlock(t *testing.T) {
 		i.refused = failedBlock{Ref: replication.Ref{Height: 3}, cause: errors.New("another state")}
 		if _, err := i.findSnapshotOffer(t.Context()); err != nil || o.least != 3 || o.at != want {
 			t.Errorf("mode %s: asked for at least %d and at most %d, want 3 and %d; %v", mode, o.least, o.at, want, err)
+		}
+	}
+}
+
+// The peers' latest snapshot is at height 5, however long their chain is. A node must not install it unless it is well
+// ahead, and only a member that is far behind asks for a newer one.
+func TestLaggingNodeWithOldSnapshot(t *testing.T) {
+	for name, test := range map[string]struct {
+		highest, wantLeast block.Height
+		replica            bool
+	}{
+		"behind":             {highest: 28},
+		"far behind":         {highest: 29, wantLeast: 19},
+		"replica far behind": {highest: 29, replica: true},
+	} {
+		o := &fakePeers{blocks: storetest.Chain(5)}
+		i, n := newInstaller(t, settings.Default().Sync, o)
+		n.height, n.highest = 8, test.highest
+		if test.replica {
+			i.deps.Members, i.deps.Election = nil, nil
+		}
+		err := i.tryInstall(t.Context())
+		if !errors.Is(err, errReplayPreferred) || slices.Contains(n.paused, true) || o.least != test.wantLeast {
+			t.Errorf("%s: error %v, pauses %v, asked for height %d; want an uninterrupted replay and height %d", name,
+				err, n.paused, o.least, test.wantLeast)
 		}
 	}
 }

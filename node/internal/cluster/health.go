@@ -27,7 +27,6 @@ const (
 	probeInterval   = 5 * time.Second
 	probeFile       = "write.probe"
 	metaFreeBytes   = 1 << 20 // enough to rewrite the files in meta_dir
-	reserveShare    = 4       // the reserve is a quarter of HealthConfig.FreeBytes (PROTOCOL R24)
 )
 
 var (
@@ -51,6 +50,8 @@ type HealthConfig struct {
 	Store interface{ Check() error }
 	// FreeBytes is the minimum free space that the disk should have. Zero disables the check.
 	FreeBytes uint64
+	// ReserveBytes is the free space below which the disk counts as full (PROTOCOL R24).
+	ReserveBytes uint64
 	// Code checks whether this binary can execute the next block. Nil disables the check.
 	Code interface{ CheckAppVersion() error }
 	// Clock checks the wall clock (see ClockMonitor.Check). Nil disables the check.
@@ -152,7 +153,7 @@ func (h *Health) Run(ctx context.Context) {
 	defer app.finish()
 	defer disk.finish()
 	for range wait.Ticks(ctx, healthInterval, h.wake) {
-		free, space := checkFreeSpace(h.cfg.Disk, h.cfg.DataDir, h.cfg.FreeBytes)
+		free, space := checkFreeSpace(h.cfg.Disk, h.cfg.DataDir, h.cfg.FreeBytes, h.cfg.ReserveBytes)
 		h.free.Store(free)
 		var code, clock, keys error
 		if h.cfg.Keys != nil {
@@ -364,15 +365,15 @@ func (h *Health) metaDiskFull() bool {
 }
 
 // checkFreeSpace returns the free space on the disk that contains dir, and an error if it is less than want.
-func checkFreeSpace(disk blockstore.FS, dir string, want uint64) (free uint64, _ error) {
+func checkFreeSpace(disk blockstore.FS, dir string, want, reserve uint64) (free uint64, _ error) {
 	usage, err := disk.GetDiskUsage(dir)
 	const mib = 1 << 20
 	switch free = usage.AvailBytes; {
 	case err != nil && want > 0:
 		return 0, fmt.Errorf("data directory: %w", err)
-	case free < want/reserveShare:
+	case free < reserve:
 		return free, fmt.Errorf("data directory: %w: %d MiB free, %d MiB required", ErrNoSpace, free/mib,
-			want/reserveShare/mib)
+			reserve/mib)
 	case free < want:
 		return free, fmt.Errorf(
 			"data directory: %w: %d MiB free, should be at least %d MiB", errLowSpace, free/mib, want/mib)

@@ -206,7 +206,7 @@ type Backpressure struct {
 	// limit is CommittedBytes scaled by Live/Committed.
 	Live block.Height
 	// UnwrittenBytes is how much new state may exist only in memory before the finalizer waits for a checkpoint. Zero
-	// means four times State.CheckpointBytes.
+	// selects [defaultUnwrittenBytes].
 	UnwrittenBytes int64
 }
 

@@ -55,7 +55,7 @@ func (c *checkpointer) findPruningHold(retainFrom block.Height) api.PruningHold 
 	slack, tipMs, wallMs := pruningSlack(period), c.final.State().TimeMs(), clock.machine.Now().Real/1e6
 	holds := slices.DeleteFunc(c.activeHolds(), func(h pruneHold) bool {
 		// The checkpoints of a quiet chain can span any length of time, but a few blocks are not worth reporting.
-		few := h.reason == api.HoldCheckpoint && h.from+block.Height(c.cfg.State.CheckpointBlocks) > retainFrom
+		few := h.reason == api.HoldCheckpoint && h.from+c.cfg.State.ShortInterval() > retainFrom
 		return few || h.from >= retainFrom
 	})
 	clockBehind := time.UnixMilli(tipMs).Sub(clock.now()) > slack

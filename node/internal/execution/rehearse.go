@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/node/chain"
@@ -64,7 +66,7 @@ func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Heig
 		return out, err
 	}
 	out.SwitchMicros = switchRuns * time.Since(began).Microseconds()
-	start, err := e.rehearsalStart(end, blocks)
+	start, err := e.rehearsalStart(ctx, end, blocks)
 	if err != nil {
 		return out, err
 	}
@@ -200,8 +202,10 @@ func rehearseMigrations(ctx context.Context, out *adminapi.Rehearsal, trial stat
 }
 
 // rehearsalStart returns the oldest stored state that was written by the current application version and is at most
-// blocks behind end.
-func (e *Engine) rehearsalStart(end *statemachine.State, blocks block.Height) (*statemachine.State, error) {
+// blocks behind end. A fast chain may have no checkpoint that recent, so rehearsalStart then advances an older one.
+func (e *Engine) rehearsalStart(
+	ctx context.Context, end *statemachine.State, blocks block.Height,
+) (*statemachine.State, error) {
 	store, last := e.cfg.Store, end.LastSwitch()
 	all, err := store.Checkpoints()
 	if err != nil {
@@ -215,16 +219,25 @@ func (e *Engine) rehearsalStart(end *statemachine.State, blocks block.Height) (*
 			return st, nil
 		}
 	}
-	for _, cp := range all {
-		if cp.Height > last && cp.Height+blocks >= end.Height() && cp.Height >= store.Base() &&
-			cp.Height <= end.Height() {
-			b, err := store.Block(cp.Height)
-			if err != nil {
-				return nil, fmt.Errorf("failed to read checkpoint block %d: %w", cp.Height, err)
-			}
-			return statemachine.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs,
-				merkle.WithCacheBytes(rehearsalCache))
-		}
+	all = slices.DeleteFunc(all, func(cp blockstore.Checkpoint) bool {
+		return last > 0 && cp.Height <= last || max(cp.Height, 1) < store.Base() || cp.Height > end.Height()
+	})
+	if len(all) == 0 || blocks == 0 {
+		return end, nil // rehearse only the migration
 	}
-	return end, nil // no suitable stored state, so rehearse only the migration
+	from := heightBelow(end.Height(), blocks)
+	cp := all[len(all)-1]
+	if i := slices.IndexFunc(all, func(cp blockstore.Checkpoint) bool { return cp.Height >= from }); i >= 0 {
+		cp = all[i]
+	}
+	b, err := store.Block(cp.Height)
+	if err != nil {
+		return nil, fmt.Errorf("failed to read checkpoint block %d: %w", cp.Height, err)
+	}
+	st, err := statemachine.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, b.Header.TimeMs,
+		merkle.WithCacheBytes(rehearsalCache))
+	if err != nil {
+		return nil, err
+	}
+	return e.replayTo(ctx, e.cfg.Executor.RestoreMerged(st, from, store), from)
 }

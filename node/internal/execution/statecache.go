@@ -17,6 +17,9 @@ type stateCache struct {
 	sizes    [maxCachedStates]int // sizes of the latest committed blocks, indexed by height modulo maxCachedStates
 	// generation is incremented by each snapshot install. A state is never derived from a state of another generation.
 	generation uint64
+	// interrupted is the latest replayed state that was due for a checkpoint but is not stored, or nil. It is used only
+	// during startup; see [checkpointer.resume].
+	interrupted *statemachine.State
 }
 
 // maxCachedStates is the maximum number of committed heights whose states stay in memory. Each old state keeps alive

@@ -268,7 +268,7 @@ func (n *Node) CatchupDeps() catchup.Deps {
 	return catchup.Deps{
 		Store: n.Store, Chain: n.Final, Executor: n.Executor, Repairer: n.Repairer, Owner: n, Monitor: n.Monitor,
 		Follower: h.Follower, Election: h.Election, Members: h.Members, Snapshots: h.Snapshots, Archive: archive,
-		CheckpointEvery: block.Height(n.cfg.State.CheckpointBlocks), Backups: h.Backups, Logger: n.cfg.Logger,
+		SnapshotLag: n.cfg.State.ShortInterval(), Backups: h.Backups, Logger: n.cfg.Logger,
 	}
 }
 

@@ -119,7 +119,7 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonDiskFull, alarm: true,
-		cause: "Less than a quarter of `limits.min_free_bytes` is free. If that node leads, or the " +
+		cause: "Only the reserve within `limits.min_free_bytes` is free. If that node leads, or the " +
 			"majority needs it, transactions are refused with 507.",
 		advice: "Free space on that disk or enlarge it. Leave the node running: it resumes by itself, but it cannot " +
 			"start on a completely full disk.",

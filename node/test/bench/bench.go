@@ -50,7 +50,7 @@ func (o *options) addFlags(fs *flag.FlagSet, clients string, measure time.Durati
 
 // addCheckpointsFlag adds the flag of the benchmarks that support a large state.
 func (o *options) addCheckpointsFlag(fs *flag.FlagSet) {
-	fs.IntVar(&o.checkpoints, "checkpoints", 3,
+	fs.IntVar(&o.checkpoints, "checkpoints", 1,
 		"with --accounts, extend each measurement of baton to at least this many whole checkpoint intervals")
 }
 

@@ -207,12 +207,17 @@ func (l *leader) executeUntil(ctx context.Context, done func() bool) error {
 
 // checkpointNearlyDue reports whether the state is about to reach one of the thresholds for a checkpoint.
 func (l *leader) checkpointNearlyDue() bool {
+	const margin = 2 // blocks
 	blocks, size := int64(l.state.Height()-l.frozenAt), l.state.Map().NewBytes()
 	if blocks == 0 {
 		return false
 	}
-	return size+2*size/blocks >= int64(l.settings.State.CheckpointBytes) ||
-		blocks+1 >= int64(l.settings.State.CheckpointBlocks)
+	result := l.state.Result()
+	next := merkle.Interval{ // block times do not advance here
+		Height: uint64(l.state.Height()) + 1, Blocks: uint64(blocks) + 1,
+		ResultBytes: (blocks + margin) * int64(len(result.WriteSet)+result.Events.Size()),
+	}
+	return size+margin*size/blocks >= int64(l.settings.CheckpointBytes()) || l.settings.State.IsCheckpointDue(next)
 }
 
 // buildBlock builds the next block from new transactions.

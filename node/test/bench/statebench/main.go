@@ -6,7 +6,7 @@
 //	make bench NAME=state                                           # a million accounts and the default settings
 //	make bench NAME=state BENCHFLAGS='--accounts 5000000'
 //	make bench NAME=state BENCHFLAGS='--row-bytes 100'              # update the JSON rows of a map instead
-//	make bench NAME=state BENCHFLAGS='--prune --transfers 5000000'  # show whether disk use levels off
+//	make bench NAME=state BENCHFLAGS='--prune --transfers 9000000'  # show whether disk use levels off
 //	make bench NAME=state BEFORE=COMMIT                             # run an earlier commit at the same time
 //
 // Flushes, checkpoints and compactions are rare and large, so compare only runs that span several checkpoints.
@@ -43,7 +43,7 @@ func main() {
 	flag.IntVar(&o.accounts, "accounts", 1_000_000, "number of accounts, or of rows")
 	flag.IntVar(&o.rowBytes, "row-bytes", 0, "update JSON rows of this size with consecutive keys, instead of accounts")
 	flag.IntVar(&o.warm, "warm", 300_000, "transfers before the measurement")
-	flag.IntVar(&o.transfers, "transfers", 700_000, "transfers to measure")
+	flag.IntVar(&o.transfers, "transfers", 3_000_000, "transfers to measure")
 	flag.IntVar(&o.perTx, "per-tx", 64, "transfers per transaction")
 	flag.IntVar(&o.blockTxs, "block-txs", 24, "transactions per block")
 	flag.IntVar(&o.blocks, "blocks", 0, "instead, time this many blocks each of 512 and of 32 single transfers")

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/baton-ha/baton/config/settings"
 )
 
 // periodicNode writes checkpoints at a fixed interval.
@@ -40,4 +42,25 @@ func TestWindowSpansWholeCheckpointIntervals(t *testing.T) {
 			}
 		})
 	}
+}
+
+// listedNode writes a checkpoint at the next of its heights every minute.
+type listedNode struct {
+	startedAt time.Time
+	heights   []int
+}
+
+func (n listedNode) Metric(context.Context, string) (int, error) {
+	return n.heights[time.Since(n.startedAt)/time.Minute], nil
+}
+
+func TestShortenedIntervalIsNotWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		every := settings.Default().State.CheckpointBlocks
+		w := Window{Measure: time.Second, Checkpoints: 1}
+		got, err := w.awaitMeasurement(t.Context(), listedNode{time.Now(), []int{every - 1000, every, 2 * every}})
+		if got != 2 || err != nil {
+			t.Errorf("ended after %d checkpoints, error %v; want 2", got, err)
+		}
+	})
 }
