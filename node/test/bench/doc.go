@@ -70,6 +70,10 @@
 // a node misses 2,000 blocks at each chain length in --chains, and bench reports how much it downloads until it has all
 // blocks again. An empty --accounts or --chains skips the respective cases.
 //
+// `bench restart` kills a follower under load at the worst moment: when another node has just finished a checkpoint
+// that the follower is still writing. It reports how long the follower then takes to be ready and to catch up, and the
+// peak resident memory since the nodes started. The first interval of each load may be incomplete.
+//
 // `bench backup` backs up a cluster with many accounts at two chain lengths. It reports the CPU time and size of a
 // backup, the CPU time of `baton restore`, and the latency of payments with and without a running backup.
 //

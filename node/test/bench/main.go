@@ -42,6 +42,8 @@ func run(ctx context.Context, bed *testbed, args []string) error {
 			return runFailover(ctx, bed, args[1:])
 		case "sync":
 			return runSync(ctx, bed, args[1:])
+		case "restart":
+			return runRestart(ctx, bed, args[1:])
 		case "backup":
 			return runBackup(ctx, bed, args[1:])
 		case "shop":

@@ -14,6 +14,7 @@ usage() {
 		  realistic   repeat that comparison with a million accounts, a slower disk and a network delay; needs root
 		  failover    measure the longest client wait during a fault under load, compared with etcd
 		  sync        measure catch-up after a restart, from an empty disk and after an outage, and block backfill
+		  restart     measure the restart of a node that is killed just before a checkpoint, and the peak memory
 		  backup      measure the cost of backup and restore at two chain lengths
 		  keys        compare transfers with increasing, random and no idempotency keys
 		  shop        compare purchases in the example shop with transfers
@@ -52,7 +53,7 @@ realistic)
 	bin/bench --baton bin/baton --accounts 1000000 --slow-fsync 1ms --rtt 500us --clients 48x1x64,512,64,1 \
 		--rounds 1 --warm 2s --measure 10s --fsyncs=false --profile 0 "$@"
 	;;
-failover | sync | backup | keys)
+failover | sync | restart | backup | keys)
 	build
 	bin/bench "$name" --baton bin/baton "$@"
 	;;

@@ -118,6 +118,20 @@ func ProcessTime(pid int) (float64, error) {
 	return sum(fields[11:15]) // utime, stime, cutime and cstime
 }
 
+// PeakMemory returns the highest resident memory of a process since its start, in bytes.
+func PeakMemory(pid int) (int64, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0, fmt.Errorf("peak memory of a node: %w", err)
+	}
+	_, rest, _ := strings.Cut(string(text), "\nVmHWM:")
+	var kib int64
+	if _, err := fmt.Sscan(rest, &kib); err != nil {
+		return 0, fmt.Errorf("peak memory of a node: %w", err)
+	}
+	return kib << 10, nil
+}
+
 // readStat returns the fields of /proc/PID/stat that follow the name of the process.
 func readStat(pid int) ([]string, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
