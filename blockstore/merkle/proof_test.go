@@ -117,15 +117,15 @@ func FuzzVerifyProof(f *testing.F) {
 		// The input is one node, then as many nodes as the rest decodes to.
 		var proof [][]byte
 		for range count {
-			_, size, err := parseNode(all)
-			if err != nil {
+			var rec encodedNode
+			if rec.parse(all) != nil {
 				if first >= 0 && first <= len(all) {
 					proof = append(proof, all[:first])
 				}
 				break
 			}
-			proof = append(proof, all[:size])
-			all = all[size:]
+			proof = append(proof, all[:rec.idsOffset()])
+			all = all[rec.idsOffset():]
 		}
 		value, ok, err := VerifyProof(m.Root(), key, proof)
 		if err != nil {
