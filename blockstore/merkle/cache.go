@@ -86,6 +86,15 @@ func newCache(limitBytes int64) *cache {
 // get returns the cached bytes of a node, or nil. The caller must not modify them. Retaining the slice keeps its whole
 // segment in memory.
 func (c *cache) get(id NodeID) []byte {
+	if entry := c.find(id); entry != nil {
+		return entryNode(entry)
+	}
+	return nil
+}
+
+// find is the part of [cache.get] that needs the lock. It returns the rest of the segment, starting with the node's
+// entry, or nil. It does not read the entry, which is rarely in the CPU's cache.
+func (c *cache) find(id NodeID) []byte {
 	s := &c.shards[id%cacheShards]
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -94,18 +103,18 @@ func (c *cache) get(id NodeID) []byte {
 		return nil
 	}
 	at.location.at |= locationUsed
-	return s.segmentOf(at.location).entry(at.location.offset())
+	return s.segmentOf(at.location).content[at.location.offset():]
 }
 
 // put caches a copy of rec, unless the node is already cached or is too large. If fresh is true, as for the nodes of a
-// new checkpoint, the node skips probation and enters the main queue.
-func (c *cache) put(id NodeID, rec []byte, fresh bool) {
+// new checkpoint, the node skips probation and enters the main queue. It returns the copy, or nil if it made none.
+func (c *cache) put(id NodeID, rec []byte, fresh bool) []byte {
 	s := &c.shards[id%cacheShards]
 	need := entryHeaderBytes + len(rec)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.index.get(id) != nil || int64(max(s.segmentSize, need)+segmentHeaderBytes) > s.limit/2 {
-		return
+		return nil
 	}
 	q := &s.probation
 	if fresh {
@@ -115,10 +124,10 @@ func (c *cache) put(id NodeID, rec []byte, fresh bool) {
 	}
 	for !s.fits(q, need) {
 		if !s.evict() {
-			return
+			return nil
 		}
 	}
-	s.add(q, id, rec)
+	return s.add(q, id, rec)
 }
 
 // remove evicts a node that an update has replaced. Older maps that still need the node read it from the store.
@@ -161,10 +170,12 @@ func (s *cacheShard) segmentOf(p location) *segment {
 }
 
 // entry returns the encoded node whose entry starts at the given offset.
-func (s *segment) entry(at int) []byte {
-	size := int(binary.BigEndian.Uint32(s.content[at+8:]))
-	from := at + entryHeaderBytes
-	return s.content[from : from+size : from+size]
+func (s *segment) entry(at int) []byte { return entryNode(s.content[at:]) }
+
+// entryNode returns the encoded node of the entry at the start of b.
+func entryNode(b []byte) []byte {
+	end := entryHeaderBytes + int(binary.BigEndian.Uint32(b[8:]))
+	return b[entryHeaderBytes:end:end]
 }
 
 func (s *cacheShard) bytes() int64 {
@@ -190,8 +201,8 @@ func (q *queue) last() *segment {
 	return q.segments[len(q.segments)-1]
 }
 
-// add appends a node to q and indexes it. The node must not already be cached.
-func (s *cacheShard) add(q *queue, id NodeID, rec []byte) {
+// add appends a node to q and indexes it, and returns the copy. The node must not already be cached.
+func (s *cacheShard) add(q *queue, id NodeID, rec []byte) []byte {
 	last, need := q.last(), entryHeaderBytes+len(rec)
 	if last == nil || cap(last.content)-len(last.content) < need {
 		last = &segment{content: make([]byte, 0, max(s.segmentSize, need))}
@@ -206,6 +217,7 @@ func (s *cacheShard) add(q *queue, id NodeID, rec []byte) {
 	last.content = binary.BigEndian.AppendUint32(last.content, uint32(len(rec)))
 	last.content = append(last.content, rec...)
 	s.index.set(id, p)
+	return last.entry(p.offset())
 }
 
 func (s *segment) cost() int64 { return int64(cap(s.content) + segmentHeaderBytes) }

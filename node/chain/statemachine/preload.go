@@ -3,6 +3,7 @@ package statemachine
 import (
 	"sync/atomic"
 
+	"github.com/baton-ha/baton/blockstore/merkle"
 	"github.com/baton-ha/baton/blockstore/parallel"
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -13,8 +14,8 @@ const (
 	maxPreloadBytes = 2 << 20
 	// maxPreloadAccounts limits the number of preloaded accounts. A block of the default size names fewer.
 	maxPreloadAccounts = 1 << 14
-	// preloadRun is the number of consecutive accounts that a worker takes at a time.
-	preloadRun = 8
+	// minPreloadRun is the smallest number of consecutive accounts that a worker takes at a time.
+	minPreloadRun = 8
 )
 
 // preloadedAccount is an account that a block will probably read.
@@ -38,18 +39,11 @@ func (o *overlay) preload(n int, tx func(i int) *Tx, meter Meter) {
 		meter.Begin()
 		defer meter.EndPreload()
 	}
-	var bytes atomic.Int64
-	runs := (len(accounts) + preloadRun - 1) / preloadRun
-	parallel.Run(runs, o.workers.ForKeys(len(accounts)), func(run int) {
-		var a *preloadedAccount
-		read := func() { o.preloadAccount(a, &bytes) }
-		for i := run * preloadRun; i < min((run+1)*preloadRun, len(accounts)) && bytes.Load() <= maxPreloadBytes; i++ {
-			if a = &accounts[i]; meter != nil {
-				meter.Preload(a.tx, read)
-			} else {
-				read()
-			}
-		}
+	p := &preloader{base: o.base, meter: meter}
+	workers := o.workers.ForKeys(len(accounts))
+	size := min(max(len(accounts)/workers, minPreloadRun), merkle.BatchKeys)
+	parallel.Run((len(accounts)+size-1)/size, workers, func(run int) {
+		p.readRun(accounts[run*size : min((run+1)*size, len(accounts))])
 	})
 	for i := range accounts {
 		if a := &accounts[i]; !a.loaded {
@@ -87,14 +81,62 @@ func (o *overlay) planPreload(n int, tx func(i int) *Tx) []preloadedAccount {
 	return accounts
 }
 
-// preloadAccount reads a, and adds the size of its leaf to bytes. It discards a if that exceeds maxPreloadBytes.
-func (o *overlay) preloadAccount(a *preloadedAccount, bytes *atomic.Int64) {
-	data, exists, size, err := o.base.Lookup(AccountKey(a.key))
-	if err != nil || bytes.Add(int64(size)) > maxPreloadBytes {
+// preloader holds the state that the workers of one [overlay.preload] call share.
+type preloader struct {
+	base      *merkle.Map
+	meter     Meter        // may be nil
+	bytes     atomic.Int64 // total size of the leaves that have been read
+	outOfTime atomic.Bool  // the meter has refused a read
+}
+
+func (p *preloader) withinLimits() bool {
+	return p.bytes.Load() <= maxPreloadBytes && !p.outOfTime.Load()
+}
+
+// readRun reads up to [merkle.BatchKeys] accounts. It first searches the nodes in memory for all of them at once, which
+// takes little time whatever their size, and is billed with the rest at [Meter.EndPreload]. Decoding and reading from
+// the store can be slow, so the limits are checked again for each account.
+func (p *preloader) readRun(accounts []preloadedAccount) {
+	if !p.withinLimits() {
 		return
 	}
-	if exists {
-		a.account, err = decodeAccount(data)
+	var keyBytes [merkle.BatchKeys][len(accountPrefix) + len(chain.PublicKey{})]byte
+	var keys [merkle.BatchKeys][]byte
+	var results [merkle.BatchKeys]merkle.LookupResult
+	for i := range accounts {
+		keys[i] = appendAccountKey(keyBytes[i][:0], accounts[i].key)
+	}
+	p.base.LookupCached(keys[:len(accounts)], results[:])
+
+	var a *preloadedAccount
+	var cached merkle.LookupResult
+	var tried bool
+	read := func() {
+		tried = true
+		p.readAccount(a, cached)
+	}
+	for i := 0; i < len(accounts) && p.withinLimits(); i++ {
+		a, cached, tried = &accounts[i], results[i], false
+		if p.meter == nil {
+			read()
+		} else if p.meter.Preload(a.tx, read); !tried {
+			p.outOfTime.Store(true)
+		}
+	}
+}
+
+// readAccount decodes a from r, or looks it up if r is not complete. It counts the size of the account's leaf, and
+// discards the account if the total exceeds maxPreloadBytes.
+func (p *preloader) readAccount(a *preloadedAccount, r merkle.LookupResult) {
+	var err error
+	if !r.Complete {
+		r, err = p.base.Lookup(AccountKey(a.key))
+	}
+	if err != nil || p.bytes.Add(int64(r.NodeBytes)) > maxPreloadBytes {
+		return
+	}
+	if r.Found {
+		a.account, err = decodeAccount(r.Value)
 	}
 	a.loaded = err == nil
 }
