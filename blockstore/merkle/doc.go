@@ -13,7 +13,7 @@
 //
 // # Life cycle of a node
 //
-//	Update ──> new node, in memory ──Save──> NodeStore ──MarkStored──> cache, evicted when it is full
+//	Update ──> new node, in memory ──Save──> NodeStore and cache ──MarkStored──> read by id
 //	              │                              │
 //	              └─ replaced before a Save      └─ retired by a later map: Save lists it, the caller deletes it
 //

@@ -179,7 +179,7 @@ func FuzzDecodeNode(f *testing.F) {
 			return
 		}
 		n := node{encodedNode: r}
-		if !bytes.Equal(n.encodeStored(NodeID(id)), rec) || !bytes.Equal(reencode(r), rec[:hashed]) {
+		if !bytes.Equal(n.appendStored(nil, NodeID(id)), rec) || !bytes.Equal(reencode(r), rec[:hashed]) {
 			t.Fatal("accepted bytes have a second form")
 		}
 	})

@@ -1,6 +1,7 @@
 package merkle
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -202,6 +203,58 @@ func TestSaveFailsAndIsRepeated(t *testing.T) {
 			t.Fatal(err)
 		}
 		check(t, rng, m, want)
+	}
+}
+
+// Save caches nodes under their new ids. If the save is abandoned, and a later map reuses those ids, the cache must not
+// return the old nodes.
+func TestAbandonedSaveLeavesNoNodesInCache(t *testing.T) {
+	rng := rand.New(rand.NewPCG(2, 8))
+	store := newMemStore()
+	m, want := Empty(store), map[string]string{}
+	for round := range 20 {
+		for range 10 {
+			m, want = randomStep(t, rng, m, want)
+		}
+		m = m.Freeze()
+		failAt := store.next + NodeID(round) // in later rounds, Save succeeds but is never confirmed
+		if _, err := m.Save(store.next, func(id NodeID, _ []byte) error {
+			if id == failAt {
+				return errMissing
+			}
+			return nil
+		}); err != nil && !errors.Is(err, errMissing) {
+			t.Fatal(err)
+		}
+		m, want = randomStep(t, rng, m, want)
+		check(t, rng, m, want)
+		m = store.checkpoint(t, m)
+		check(t, rng, m, want)
+	}
+}
+
+// A checkpoint leaves exactly the current nodes in the cache, even if updates replace some nodes while it is written.
+func TestCheckpointCachesCurrentNodes(t *testing.T) {
+	rng := rand.New(rand.NewPCG(3, 8))
+	store := newMemStore()
+	frozen := mustUpdate(t, Empty(store), randomChanges(rng, 500)...).Freeze()
+	m := mustUpdate(t, frozen, randomChanges(rng, 10)...)
+	if _, err := frozen.Save(1, func(id NodeID, rec []byte) error {
+		store.nodes[id] = rec
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	m = mustUpdate(t, m, randomChanges(rng, 10)...)
+	frozen.MarkStored()
+	current := reachable(t, m)
+	for id, rec := range store.nodes {
+		if cached := m.tree.cache.get(id); current[id] != bytes.Equal(cached, rec) {
+			t.Errorf("node %d: current %t, but %d of its %d bytes are cached", id, current[id], len(cached), len(rec))
+		}
+	}
+	if len(current) == 0 || len(current) == len(store.nodes) {
+		t.Errorf("%d of %d nodes are current, want some but not all", len(current), len(store.nodes))
 	}
 }
 
