@@ -12,6 +12,7 @@ const (
 
 // touchBytes loads the start of b.
 //
+//nolint:unparam // the result keeps the loads
 //go:noinline
 func touchBytes(b []byte) byte {
 	if len(b) == 0 {
@@ -27,6 +28,7 @@ func touchBytes(b []byte) byte {
 
 // touchNode loads n, including its pointers to the links.
 //
+//nolint:unparam // the result keeps the loads
 //go:noinline
 func touchNode(n *node) (middle, last *link) {
 	if len(n.links) == 0 {
@@ -37,6 +39,7 @@ func touchNode(n *node) (middle, last *link) {
 
 // touchLinks loads the links.
 //
+//nolint:unparam // the result keeps the loads
 //go:noinline
 func touchLinks(links []*link) (sum uint64) {
 	for _, l := range links {
