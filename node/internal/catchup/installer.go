@@ -302,17 +302,14 @@ func (i *Installer) findSnapshotOffer(ctx context.Context) (fastsync.Offer, erro
 	case from > 0:
 		return i.deps.Snapshots.OfferAt(ctx, from)
 	}
-	offer, err := i.deps.Snapshots.LatestOffer(ctx)
-	if err != nil || i.deps.Members == nil || i.checkWorthInstalling(offer.Final.Block.Header.Height) == nil {
-		return offer, err
-	}
 	// The latest checkpoint of a fast chain can be many thousands of blocks old. A member that is far behind therefore
-	// asks for a newer one, and keeps replaying blocks in the meantime.
-	least := i.deps.Chain.Height() + i.deps.SnapshotLag + 1
-	if !i.isObserver() && i.deps.Follower.HighestPeer() >= least+i.deps.SnapshotLag {
+	// asks for a newer one, and keeps replaying blocks in the meantime. A node that cannot replay takes any snapshot.
+	local := i.deps.Chain.Height()
+	least, canReplay := local+i.deps.SnapshotLag+1, !i.isObserver() && !i.needsPrunedBlocks(local)
+	if i.deps.Members != nil && canReplay && i.deps.Follower.HighestPeer() >= least+i.deps.SnapshotLag {
 		return i.deps.Snapshots.OfferAtLeast(ctx, least, 0)
 	}
-	return offer, nil
+	return i.deps.Snapshots.LatestOffer(ctx)
 }
 
 // checkWorthInstalling returns errReplayPreferred if the snapshot at height h is not worth transferring.

@@ -29,6 +29,7 @@ type fakePeers struct {
 	fetch     func(ctx context.Context) error // called by Transfer
 	terms     map[string]core.Term            // each member's certificate term
 	least, at block.Height                    // arguments of the last OfferAtLeast call
+	latestErr error                           // returned by LatestOffer
 	progress  atomic.Pointer[fastsync.Progress]
 }
 
@@ -36,7 +37,9 @@ func (o *fakePeers) offer() fastsync.Offer {
 	return fastsync.Offer{Final: storetest.Final(o.blocks[len(o.blocks)-1])}
 }
 
-func (o *fakePeers) LatestOffer(context.Context) (fastsync.Offer, error) { return o.offer(), nil }
+func (o *fakePeers) LatestOffer(context.Context) (fastsync.Offer, error) {
+	return o.offer(), o.latestErr
+}
 
 func (o *fakePeers) OfferAt(context.Context, block.Height) (fastsync.Offer, error) {
 	return o.offer(), nil
@@ -160,12 +163,14 @@ func TestLaggingNodeWithOldSnapshot(t *testing.T) {
 	for name, test := range map[string]struct {
 		highest, wantLeast block.Height
 		replica            bool
+		latestErr          error
 	}{
 		"behind":             {highest: 28},
 		"far behind":         {highest: 29, wantLeast: 19},
 		"replica far behind": {highest: 29, replica: true},
+		"no snapshot at all": {highest: 29, wantLeast: 19, latestErr: errors.New("no peer can serve a state")},
 	} {
-		o := &fakePeers{blocks: storetest.Chain(5)}
+		o := &fakePeers{blocks: storetest.Chain(5), latestErr: test.latestErr}
 		i, n := newInstaller(t, settings.Default().Sync, o)
 		n.height, n.highest = 8, test.highest
 		if test.replica {
@@ -176,6 +181,17 @@ func TestLaggingNodeWithOldSnapshot(t *testing.T) {
 			t.Errorf("%s: error %v, pauses %v, asked for height %d; want an uninterrupted replay and height %d", name,
 				err, n.paused, o.least, test.wantLeast)
 		}
+	}
+}
+
+// A node that needs pruned blocks must not wait for a newer snapshot, which peers with full disks would never write.
+func TestPrunedBlocksMakeAnySnapshotUseful(t *testing.T) {
+	o := &fakePeers{blocks: storetest.Chain(5)}
+	i, n := newInstaller(t, settings.Default().Sync, o)
+	n.highest = 100
+	i.OnPruned(4, "node2")
+	if _, err := i.findSnapshotOffer(t.Context()); err != nil || o.least != 0 {
+		t.Errorf("error %v, asked for height %d; want the latest snapshot", err, o.least)
 	}
 }
 
