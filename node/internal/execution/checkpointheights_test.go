@@ -72,7 +72,8 @@ func TestRestartsKeepCheckpointHeights(t *testing.T) {
 }
 
 // A node is killed before it has written a checkpoint. It writes that checkpoint after its restart, at the same height,
-// even though merged results do not show when the state reached its memory limit.
+// even though merged results do not show when the state reached its memory limit. The startup does not wait for the
+// checkpoint, however many blocks have followed it.
 func TestRestartResumesInterruptedCheckpoint(t *testing.T) {
 	const due = 2 * maxCachedStates
 	w := newChainFixture(t)
@@ -85,7 +86,7 @@ func TestRestartResumesInterruptedCheckpoint(t *testing.T) {
 	cfg.State.CheckpointBytes = 1 // the next block reaches the limit
 	w.appendFinal(w.mustRestart(&cfg), 1)
 	cfg.State.CheckpointBytes = 0
-	for st = w.mustRestart(&cfg); st.Height() < 3*due; {
+	for st = w.mustRestart(&cfg); st.Height() <= due+cfg.State.ShortInterval(); {
 		st = w.appendFinal(st, 1)
 	}
 	restored, err := Restore(cfg)
