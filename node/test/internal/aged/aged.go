@@ -41,7 +41,7 @@ type Options struct {
 	// Until is the time of the last new block. Block times are spread evenly between the current tip and Until, so a
 	// chain that spans a year requires a genesis that was created a year ago. If Until is zero, time does not advance.
 	Until time.Time
-	// CheckpointBlocks is the number of blocks between checkpoints. 0 means the default of state.checkpoint_blocks.
+	// CheckpointBlocks is the number of blocks between checkpoints. 0 means 1,000, as on a slow chain.
 	CheckpointBlocks int
 }
 
@@ -108,7 +108,7 @@ func newGenerator(ex *statemachine.Executor, key ed25519.PrivateKey, o Options, 
 ) (*generator, error) {
 	g := &generator{Options: o, ex: ex, key: key, stores: stores}
 	sections := settings.Default()
-	sections.State.CheckpointBlocks = cmp.Or(o.CheckpointBlocks, sections.State.CheckpointBlocks)
+	sections.State.CheckpointBlocks = cmp.Or(o.CheckpointBlocks, int(sections.State.ShortInterval()))
 	height, hash := stores[0].Tip()
 	for i, store := range stores {
 		_, tip := store.Tip()
