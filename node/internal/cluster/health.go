@@ -34,8 +34,7 @@ var (
 	errNoCode   = errors.New("this binary lacks the code for the next block")
 )
 
-// ErrNoSpace means that the free disk space has dropped below the reserve, which is a quarter of
-// HealthConfig.FreeBytes.
+// ErrNoSpace means that the free disk space has dropped below [HealthConfig.ReserveBytes].
 var ErrNoSpace = errors.New("free space is below the reserve")
 
 // HealthConfig contains the settings and dependencies of a Health.

@@ -31,8 +31,8 @@ const (
 )
 
 // Rehearse performs a dry run of an upgrade: it re-executes recent final blocks with the given application version,
-// and compares the result with the actual chain. It starts from the oldest stored state that is at most blocks behind
-// the tip, or from a later state if that one cannot be upgraded. It discards all changes.
+// and compares the result with the actual chain. It starts at most blocks behind the tip (see
+// [Engine.rehearsalStart]), or from a later state if that one cannot be upgraded. It discards all changes.
 //
 // The node keeps working normally in the meantime. Only one rehearsal or trial migration runs at a time.
 func (e *Engine) Rehearse(ctx context.Context, version string, blocks block.Height) (adminapi.Rehearsal, error) {
