@@ -97,37 +97,38 @@ func checkBatch(t *testing.T, store *memStore, m *Map, keys [][]byte, want map[s
 	return results
 }
 
-// One update with many changes loads its nodes in batches. It must produce the same stored nodes, and read the same
-// number of nodes, as a sequence of updates with one change each.
+// One update with many changes replaces several children of a node at once, and searches for its nodes in batches. It
+// must produce the same stored nodes as a sequence of updates with one change each. The batches must not read from the
+// store, so an update without a cache reads only the nodes that it replaces, and each of them once.
 func TestLargeUpdateAgainstSingleUpdates(t *testing.T) {
 	for seed := range uint64(4) {
 		rng := rand.New(rand.NewPCG(seed, 17))
-		stores := [2]*memStore{newMemStore(), newMemStore()}
-		large, single := Empty(stores[0]), Empty(stores[1])
+		largeStore, singleStore := newMemStore(), newMemStore()
+		large, single := Empty(largeStore, WithCacheBytes(0)), Empty(singleStore)
 		for round := range 20 {
 			changes := randomChanges(rng, 200)
 			for i := range changes { // a deletion could rebuild a node that a later change restores
 				changes[i].Delete, changes[i].Value = false, append(changes[i].Value, byte(round))
 			}
+			before := large
+			largeStore.reads = 0
 			large = mustUpdate(t, large, changes...)
+			replaced := 0
+			if large.retired != before.retired {
+				replaced = len(large.retired.ids)
+			}
+			if largeStore.reads != replaced {
+				t.Fatalf("seed %d, round %d: read %d nodes to replace %d", seed, round, largeStore.reads, replaced)
+			}
 			for _, c := range changes {
 				single = mustUpdate(t, single, c)
 			}
 			if rng.IntN(2) == 0 {
 				continue
 			}
-			large, single = stores[0].checkpoint(t, large), stores[1].checkpoint(t, single)
-			if !maps.EqualFunc(stores[0].nodes, stores[1].nodes, bytes.Equal) || stores[0].reads != stores[1].reads {
-				t.Fatalf("seed %d, round %d: the stored nodes differ, or the %d and %d reads", seed, round,
-					stores[0].reads, stores[1].reads)
-			}
-			if rng.IntN(2) == 0 { // both restart with a cold cache
-				for i, m := range []**Map{&large, &single} {
-					var err error
-					if *m, err = Load(stores[i], (*m).Root(), stores[i].root); err != nil {
-						t.Fatal(err)
-					}
-				}
+			large, single = largeStore.checkpoint(t, large), singleStore.checkpoint(t, single)
+			if !maps.EqualFunc(largeStore.nodes, singleStore.nodes, bytes.Equal) {
+				t.Fatalf("seed %d, round %d: the stored nodes differ", seed, round)
 			}
 		}
 	}
