@@ -38,6 +38,8 @@ const (
 	minSavedShare = 8
 	// maxResultBytes is the most that a record of events or a write set may expand to. A larger one is stored plain.
 	maxResultBytes = block.MaxEventsBytes
+	// maxPooledBytes limits the total size of an idle codec's buffers. It is enough for a block of the default size.
+	maxPooledBytes = 8 << 20
 
 	hexRunBytes  = 32
 	hexRunDigits = 2 * hexRunBytes
@@ -51,7 +53,18 @@ var recordCodecs = sync.Pool{New: func() any { return new(recordCodec) }}
 
 func newRecordCodec() *recordCodec { return recordCodecs.Get().(*recordCodec) }
 
-func (c *recordCodec) release() { recordCodecs.Put(c) }
+func (c *recordCodec) release() {
+	c.trim()
+	recordCodecs.Put(c)
+}
+
+// trim drops the buffers if an unusually large record has grown them. A busy store uses a pooled codec so often that
+// the garbage collector would never free it.
+func (c *recordCodec) trim() {
+	if cap(c.data)+cap(c.compact)+cap(c.record) > maxPooledBytes {
+		*c = recordCodec{}
+	}
+}
 
 // encodeBlock returns the record of a block.
 func (c *recordCodec) encodeBlock(b *block.Block) []byte {

@@ -82,6 +82,17 @@ func TestWhichRecordsAreCompressed(t *testing.T) {
 	}
 }
 
+func TestIdleCodecKeepsOnlySmallBuffers(t *testing.T) {
+	for size, wantKept := range map[int]bool{maxPooledBytes / 4: true, maxPooledBytes: false} {
+		c := new(recordCodec)
+		c.encodeWriteSet(make([]byte, size))
+		c.trim()
+		if kept := cap(c.compact) > 0; kept != wantKept {
+			t.Errorf("after a record of %d bytes: kept the buffers is %t, want %t", size, kept, wantKept)
+		}
+	}
+}
+
 // A malformed record is rejected, and never makes the decoder allocate more than its limit.
 func TestMalformedRecords(t *testing.T) {
 	const limit = 1000
