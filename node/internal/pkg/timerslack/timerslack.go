@@ -1,4 +1,4 @@
-// Package timerslack lets the kernel fire a process's timers slightly later, so that the Go runtime wakes up less often.
+// Package timerslack lets the kernel fire timers slightly later, so that the Go runtime wakes up less often.
 //
 // For a millisecond after a process has been idle or has waited for an fsync, the runtime's monitor thread wakes up
 // every 20 µs plus the timer slack. A node does both for every block, so with Linux's default slack of 50 µs the
