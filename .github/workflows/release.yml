@@ -11,7 +11,7 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     permissions:
       contents: read
     steps:

@@ -2,6 +2,7 @@ package chain
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"fmt"
 	"math"
 	"math/big"
@@ -55,6 +56,18 @@ type item struct {
 	Price uint64
 }
 
+// StreamLabel and AppendedLabel have the marshalers that encoding/json calls since Go 1.27.
+type (
+	StreamLabel   struct{ Text string }
+	AppendedLabel struct{ Text string }
+)
+
+func (l StreamLabel) MarshalJSONTo(enc *jsontext.Encoder) error {
+	return enc.WriteToken(jsontext.String(l.Text))
+}
+
+func (l AppendedLabel) AppendText(b []byte) ([]byte, error) { return append(b, l.Text...), nil }
+
 func TestInvalidMapDeclarations(t *testing.T) {
 	NewMap[string, struct {
 		At     time.Time
@@ -69,18 +82,33 @@ func TestInvalidMapDeclarations(t *testing.T) {
 		item
 		Price Amount
 	}
+	type streamed struct {
+		StreamLabel
+		Owner PublicKey
+	}
+	type appended struct {
+		AppendedLabel
+		Owner PublicKey
+	}
+	type inlined struct {
+		Item  item `json:",embed"` // Price would hide Item.Price
+		Price Amount
+	}
 	NewValue[struct{ Amount }]("alone")
 	index := NewIndex("i", func(int, int) int { return 0 })
 	NewMap("first", index)
 	for want, declare := range map[string]func(){
-		"the name":          func() { NewMap[int, int]("a\x00") },
-		"in a key":          func() { NewMap[float64, int]("a") },
-		"rounded":           func() { NewMap[int, []struct{ Rate float32 }]("a") },
-		"not be stored":     func() { NewValue[struct{ n int }]("a") },
-		"cannot be store":   func() { NewValue[any]("a") },
-		"use a named field": func() { NewValue[deposit]("a") },
-		"two fields":        func() { NewValue[repriced]("a") },
-		"another Map":       func() { NewMap("second", index) },
+		"the name":            func() { NewMap[int, int]("a\x00") },
+		"in a key":            func() { NewMap[float64, int]("a") },
+		"rounded":             func() { NewMap[int, []struct{ Rate float32 }]("a") },
+		"not be stored":       func() { NewValue[struct{ n int }]("a") },
+		"cannot be store":     func() { NewValue[any]("a") },
+		"use a named field":   func() { NewValue[deposit]("a") },
+		"two fields":          func() { NewValue[repriced]("a") },
+		"field StreamLabel":   func() { NewValue[streamed]("a") },
+		"field AppendedLabel": func() { NewValue[appended]("a") },
+		`option "embed"`:      func() { NewValue[inlined]("a") },
+		"another Map":         func() { NewMap("second", index) },
 		"requires an oldKey": func() {
 			MovedMap("b", NewMap[int, int]("a"), func(_, v int) (string, int) { return "", v }, nil)
 		},

@@ -2,7 +2,6 @@ package chain
 
 import (
 	"encoding"
-	"encoding/json"
 	"reflect"
 	"sync/atomic"
 )
@@ -55,7 +54,7 @@ func isCacheable(t reflect.Type) bool {
 	switch p := reflect.PointerTo(t); {
 	case t == reflect.TypeFor[PublicKey](), t == reflect.TypeFor[Amount]():
 		return true
-	case p.Implements(reflect.TypeFor[json.Unmarshaler]()), p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()):
+	case hasJSONUnmarshaler(t), p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()):
 		return false
 	case t.Kind() == reflect.Array:
 		return isCacheable(t.Elem())

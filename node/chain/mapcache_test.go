@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"encoding/json/jsontext"
 	"errors"
 	"math/big"
 	"reflect"
@@ -9,15 +10,22 @@ import (
 	"time"
 )
 
-// jsonCounter and textCounter are plain types with custom unmarshalers.
+// jsonCounter, streamCounter and textCounter are plain types with custom unmarshalers.
 type (
-	jsonCounter int
-	textCounter int
+	jsonCounter   int
+	streamCounter int
+	textCounter   int
 )
 
 func (c *jsonCounter) UnmarshalJSON(text []byte) error {
 	*c = jsonCounter(len(text))
 	return nil
+}
+
+func (c *streamCounter) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
+	text, err := dec.ReadValue()
+	*c = streamCounter(len(text))
+	return err
 }
 
 func (c *textCounter) UnmarshalText(text []byte) error {
@@ -40,7 +48,7 @@ func TestIsCacheable(t *testing.T) {
 			struct{ *payment }{},
 			time.Time{},
 			big.Int{},
-			jsonCounter(0), textCounter(0),
+			jsonCounter(0), streamCounter(0), textCounter(0),
 			[1]jsonCounter{},
 			struct{ C textCounter }{},
 		},

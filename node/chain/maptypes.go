@@ -3,7 +3,6 @@ package chain
 import (
 	"cmp"
 	"encoding"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"reflect"
@@ -122,7 +121,7 @@ func isQuoted(f reflect.StructField) bool {
 type jsonKind uint8
 
 const (
-	jsonCustom     jsonKind = iota + 1 // the type implements json.Unmarshaler
+	jsonCustom     jsonKind = iota + 1 // the type decodes its own JSON
 	jsonStrictText                     // a string with a fixed format, such as an Amount
 	jsonText
 	jsonBytes
@@ -137,7 +136,7 @@ func jsonKindOf(t reflect.Type) jsonKind {
 	switch p := reflect.PointerTo(t); {
 	case t == reflect.TypeFor[PublicKey](), t == reflect.TypeFor[Amount](), t == reflect.TypeFor[time.Time]():
 		return jsonStrictText
-	case p.Implements(reflect.TypeFor[json.Unmarshaler]()):
+	case hasJSONUnmarshaler(t):
 		return jsonCustom
 	case p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()), t.Kind() == reflect.String:
 		return jsonText

@@ -7,38 +7,46 @@ package codec
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"unicode/utf8"
 )
 
 // MaxNameBytes bounds the names of assets, chains, versions and Apps.
 const MaxNameBytes = 64
 
-// CompactJSON returns the JSON of v without white space and HTML escapes.
-func CompactJSON(v any) ([]byte, error) {
-	var buf bytes.Buffer
-	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false)
-	if err := enc.Encode(v); err != nil {
+var (
+	compactOptions = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.EscapeForHTML(false))
+	exactOptions   = jsonv2.JoinOptions(compactOptions, jsontext.AllowInvalidUTF8(false))
+)
+
+// CompactJSON encodes v as [json.Marshal] does, but without HTML escapes. It replaces invalid UTF-8 in a string with
+// U+FFFD, so use [ExactJSON] for data that an App signs or stores.
+func CompactJSON(v any) ([]byte, error) { return jsonv2.Marshal(v, compactOptions) }
+
+// ExactJSON is like [CompactJSON], but returns an error if v contains invalid UTF-8, or raw JSON with an unpaired
+// surrogate. Replacing them would lose data, and the encoding of the replacement has changed between versions of Go.
+func ExactJSON(v any) ([]byte, error) {
+	text, err := jsonv2.Marshal(v, exactOptions)
+	if err == nil {
+		return text, nil
+	}
+	if _, err := CompactJSON(v); err != nil {
 		return nil, err
 	}
-	return bytes.TrimRight(buf.Bytes(), "\n"), nil
+	return nil, errors.New("a string is not valid UTF-8: truncate strings only at rune boundaries")
 }
 
 // MaxStoredDepth is how deeply the objects and arrays of an event or a map value may be nested. It is far below the
 // limits of common JSON decoders, because responses and exports nest these values further.
 const MaxStoredDepth = 64
 
-// CheckStoredJSON returns an error if nodes or clients might be unable to decode text, the output of [CompactJSON].
-// encoding/json alone does not ensure that: it limits no depth when it encodes, and copies invalid UTF-8 from a
-// [json.RawMessage] or a custom marshaler.
+// CheckStoredJSON returns an error if text, the output of [ExactJSON], is nested more than [MaxStoredDepth] levels
+// deep. Nodes or clients might be unable to decode it.
 func CheckStoredJSON(text []byte) error {
-	if !utf8.Valid(text) {
-		return errors.New("the JSON is not valid UTF-8")
-	}
 	if bytes.Count(text, []byte("{"))+bytes.Count(text, []byte("[")) <= MaxStoredDepth {
 		return nil // the usual case needs no scan
 	}

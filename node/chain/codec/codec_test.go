@@ -1,9 +1,37 @@
 package codec
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 )
+
+func TestExactJSON(t *testing.T) {
+	const notUTF8 = "not valid UTF-8"
+	for name, tt := range map[string]struct {
+		value         any
+		want, wantErr string
+	}{
+		"HTML characters":        {value: "<&>", want: `"<&>"`},
+		"replacement character":  {value: "\ufffd", want: "\"\ufffd\""},
+		"escapes in raw JSON":    {value: json.RawMessage(`"\ufffd\ud83d\ude00"`), want: `"\ufffd\ud83d\ude00"`},
+		"invalid string":         {value: "\xff", wantErr: notUTF8},
+		"invalid map key":        {value: map[string]int{"\xff": 1}, wantErr: notUTF8},
+		"invalid raw JSON":       {value: json.RawMessage("\"\xff\""), wantErr: notUTF8},
+		"unpaired surrogate":     {value: json.RawMessage(`"\ud83d"`), wantErr: notUTF8},
+		"invalid quoted string":  {value: quotedString{"\xff"}, wantErr: notUTF8},
+		"another encoding error": {value: make(chan int), wantErr: "unsupported type"},
+	} {
+		got, err := ExactJSON(tt.value)
+		if string(got) != tt.want || err != nil && (tt.wantErr == "" || !strings.Contains(err.Error(), tt.wantErr)) {
+			t.Errorf("%s: got %q and error %v, want %q and error %q", name, got, err, tt.want, tt.wantErr)
+		}
+	}
+}
+
+type quotedString struct {
+	Text string `json:",string"`
+}
 
 func TestCheckStoredJSON(t *testing.T) {
 	nest := func(levels int, inner string) string {
@@ -21,7 +49,6 @@ func TestCheckStoredJSON(t *testing.T) {
 		"brackets after an escaped quote": {`"\"` + brackets + `"`, true},
 		"deep after an escaped backslash": {`["\\",` + nest(MaxStoredDepth, "") + `]`, false},
 		"deep after a string that closes": {`["]]]",` + nest(MaxStoredDepth, "") + `]`, false},
-		"invalid UTF-8":                   {"\"\xff\"", false},
 		"multibyte characters":            {`"grüße"`, true},
 	} {
 		if err := CheckStoredJSON([]byte(tt.text)); (err == nil) != tt.wantOK {

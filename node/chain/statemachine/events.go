@@ -98,7 +98,7 @@ func (c *callContext) newEvent(typ string, fields any) (block.Event, error) {
 	text := []byte("{}")
 	if fields != nil {
 		var err error
-		if text, err = codec.CompactJSON(fields); err == nil {
+		if text, err = codec.ExactJSON(fields); err == nil {
 			// A block with an undecodable event could be neither restored nor sent to a node that catches up.
 			err = codec.CheckStoredJSON(text)
 		}

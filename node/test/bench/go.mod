@@ -1,6 +1,6 @@
 module github.com/baton-ha/baton/node/test/bench
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/baton-ha/baton => ../../..
 

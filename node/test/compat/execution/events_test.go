@@ -53,6 +53,7 @@ func eventCases(tr *transcript) {
 	run("event with raw JSON", emitValue(json.RawMessage(`{ "b": 1.50, "a": "<\u0041>" }`)))
 	run("event with invalid UTF-8", emitValue(map[string]string{"a": "\xff"}))
 	run("event with invalid UTF-8 in raw JSON", emitValue(json.RawMessage("{\"a\":\"\xff\"}")))
+	run("event with an unpaired surrogate in raw JSON", emitValue(json.RawMessage(`{"a":"\ud83d"}`)))
 	tr.limit("event with %d levels", 64, func(n int) outcome { return c.run(emitValue(nested(n))) })
 	run("event that is a list", emitValue([]int{1}))
 	run("event that cannot be encoded", emitValue(succeed))

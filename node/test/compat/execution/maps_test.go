@@ -134,7 +134,13 @@ func mapCases(tr *transcript) {
 	stored := tr.check("every kind of key and value", c.run(put(riches, key, richValue())))
 	tr.check("read every kind of key and value", stored.run(func(ctx *chain.Context) error {
 		page, err := riches.Page(ctx, chain.All(), "", 1)
-		return errors.Join(err, ctx.Emit("page", page))
+		if err != nil {
+			return err
+		}
+		// An event cannot contain the invalid UTF-8 of this key, so observe that field separately.
+		binary := page.Entries[0].Key.String
+		page.Entries[0].Key.String = ""
+		return errors.Join(observe(ctx, binary), ctx.Emit("page", page))
 	}))
 	run("value with invalid UTF-8", put(names, "a", "\xff"))
 	run("value with invalid UTF-8 in a nested key", put(riches, key, rich{Map: map[string]int{"\xff": 1}}))
