@@ -43,7 +43,8 @@ func TestSigningCommandsIgnoreNoFlag(t *testing.T) {
 	deposit := "bridge deposit --api http://x --rpc http://x --key k --asset ETH --amount 1"
 	for _, tt := range []struct{ command, want string }{
 		{"bridge change --limit ETH=1,TOK=2 --limit ETH=3", "--limit ETH is repeated"},
-		{"bridge change --limit ETH=1\nTOK=2", "--limit contains a line break"},
+		{"bridge change --limit ETH=1\nTOK=2", "must be a single CSV record"},
+		{"bridge change --limit ETH=1\nTOK", "--limit contains a line break"},
 		{"bridge deploy --pay-gas 0300000", "without leading zeros"},
 		{"bridge resolve --burn=", "--burn is empty"},
 		{direct + "ab", "--signature requires --payer"},
