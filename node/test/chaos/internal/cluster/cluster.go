@@ -82,14 +82,17 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 	if c.Genesis, err = (config.Program{}).LoadGenesis(filepath.Join(o.Dir, "cluster", "genesis.json")); err != nil {
 		return nil, fmt.Errorf("read genesis: %w", err)
 	}
+	// A replica reports only the first few versions that the chain has not passed, and the leader refuses to propose a
+	// version that a replica does not report. So list the next version first.
+	oldestFirst := slices.Clone(o.Versions)
+	slices.Reverse(oldestFirst)
 	for _, id := range roles {
 		file := filepath.Join(o.Dir, "cluster", id, "config.json")
 		cfg, err := config.Program{Name: "baton"}.Load(file)
 		if err != nil {
 			return nil, err
 		}
-		c.AddRole(file, "http://"+cfg.API.Listen,
-			o.Binary, "run", "--config", file, o.versionsFlag())
+		c.AddRole(file, "http://"+cfg.API.Listen, o.Binary, "run", "--config", file, versionsFlag(oldestFirst))
 		c.Roles[len(c.Roles)-1].Host = o.ReplicaHost
 	}
 	if err := c.addProcessors(); err != nil {
@@ -111,7 +114,7 @@ func (o *Options) addresses() string {
 	return strings.Join(all, ",")
 }
 
-func (o *Options) versionsFlag() string { return "--versions=" + strings.Join(o.Versions, ",") }
+func versionsFlag(versions []string) string { return "--versions=" + strings.Join(versions, ",") }
 
 // addProcessors adds a node with a disk for each host. Their config files must exist.
 func (c *Cluster) addProcessors() error {
@@ -121,7 +124,7 @@ func (c *Cluster) addProcessors() error {
 		file := filepath.Join(o.Dir, "cluster", id, "config.json")
 		n := &Node{Trace: filepath.Join(o.Dir, id+".trace"), PeerAddr: netip.AddrPortFrom(h.Addr, peerPort), c: c}
 		n.Node = c.Add(file, "http://"+netip.AddrPortFrom(h.Addr, apiPort).String(),
-			o.Binary, "run", "--config", file, o.versionsFlag(), "--trace", n.Trace)
+			o.Binary, "run", "--config", file, versionsFlag(o.Versions), "--trace", n.Trace)
 		n.Host = h
 		n.Log = filepath.Join(o.Dir, id+".log")
 		n.Env = append(slices.Clone(o.Env), "BATON_CLOCK="+n.clockFile(), "BATON_DISK="+n.diskFaultFile(),
@@ -156,7 +159,7 @@ func (c *Cluster) Baton(ctx context.Context, args ...string) ([]byte, error) {
 func (c *Cluster) run(ctx context.Context, start func(*exec.Cmd) error, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, c.opts.Binary, args...)
 	if args[0] != "init" { // with the flag, init would write the latest version to the genesis file
-		cmd.Args = append(cmd.Args, c.opts.versionsFlag())
+		cmd.Args = append(cmd.Args, versionsFlag(c.opts.Versions))
 	}
 	var out, stderr bytes.Buffer
 	cmd.Stdout = &out
