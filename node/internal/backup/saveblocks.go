@@ -49,7 +49,7 @@ func (r *run) whileSavingBlocks(ctx context.Context, export func() error) error 
 		select {
 		case err := <-done:
 			return err
-		case <-time.After(max(time.Until(next), time.Nanosecond)):
+		case <-time.After(time.Until(next)):
 		}
 		next = time.Now().Add(r.blocksDueAfter())
 		if r.readStatus(ctx) != nil {

@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -156,8 +155,6 @@ type fixture struct {
 func runFixture(t *testing.T, name string, test func(f *fixture)) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
-		// The race detector can crash if several threads fire virtual timers (https://go.dev/issue/78156).
-		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 		synctest.Test(t, func(t *testing.T) {
 			f := &fixture{t: t, genesis: newTestChain(t, "test"), peerStatus: NodeStatus{Node: testNode("b")}}
 			network := simulated.NewNetwork(rand.New(rand.NewPCG(1, 1)))

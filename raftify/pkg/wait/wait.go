@@ -11,7 +11,7 @@ import (
 
 // Sleep waits for d, and returns false if ctx is done first. If d is zero or negative, it returns immediately.
 func Sleep(ctx context.Context, d time.Duration) bool {
-	if d <= 0 { // a zero timer crashes the race detector under testing/synctest (Go 1.26)
+	if d <= 0 {
 		return ctx.Err() == nil
 	}
 	select {

@@ -198,8 +198,7 @@ func (r *Repairer) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { r.awaitStateLost(ctx) })
-	// A zero duration crashes the race detector under testing/synctest (Go 1.26).
-	retry := time.NewTimer(time.Nanosecond)
+	retry := time.NewTimer(0)
 	defer retry.Stop()
 	for {
 		select {
