@@ -36,7 +36,7 @@ jobs:
     timeout-minutes: 90
     # Use a privileged Debian container, because the tests install Debian packages and create namespaces as root.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -44,6 +44,9 @@ jobs:
           fetch-depth: 0 # fetch the full history, because TestNeighbouringReleases builds an older commit
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - run: .ci/run "$STEP"
         env:
           STEP: ${{ matrix.step }}

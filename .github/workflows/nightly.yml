@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 300
     # Use a privileged Debian container, because the tests install Debian packages and create namespaces as root.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --volume /var/tmp # the lab machines need a directory that is not on overlayfs
     steps:
       - uses: actions/checkout@v5
@@ -28,14 +28,14 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - run: ${{ matrix.command }}
 
   # Each failed seed prints the command that reproduces it.
   new-seeds:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
@@ -46,7 +46,7 @@ jobs:
   fuzz:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
@@ -62,7 +62,7 @@ jobs:
   vulncheck:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v5
         with:

@@ -3,6 +3,7 @@
 #
 # Installing requires root and apt-get. Without them, the script only lists the missing packages, and the tests that
 # need them are skipped (or fail, with CI=true). Programs that are already installed are left alone.
+# Go and Node.js are prerequisites, because Debian's versions are too old.
 set -euo pipefail
 missing=()
 quint=false
@@ -42,13 +43,8 @@ for group; do
 	qemu) need qemu-aarch64 qemu-user ;; # unlike qemu-user-static, it registers nothing in binfmt_misc
 	strace) need strace ;;
 	systemd) need systemd-analyze systemd ;;
-	npm)
-		need node nodejs
-		need npm
-		;;
 	proof)
-		need node nodejs
-		for program in npm z3 cvc5; do need $program; done
+		for program in z3 cvc5; do need $program; done
 		quint=true
 		;;
 	*)
@@ -69,7 +65,7 @@ fi
 if $quint && command -v npm >/dev/null; then
 	cd "$(dirname "$0")/../../raftify/proof"
 	if ! cmp -s package-lock.json node_modules/.installed; then
-		npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
+		npm ci --engine-strict --ignore-scripts --no-audit --no-fund --loglevel=error
 		cp package-lock.json node_modules/.installed
 	fi
 fi

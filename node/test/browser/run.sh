@@ -6,9 +6,9 @@
 #
 # `make test-release PART=browser` builds bin/baton and the other programs that the tests start, and runs all three.
 #
-# The script installs the npm packages in package-lock.json. When run as root on Debian, it also installs whichever of
-# these are missing: Chromium, Node, npm, HAProxy, nginx, sqlite3, ip and Python's cryptography. If it cannot install
-# them, the test is reported as skipped (or as failed, with CI=true).
+# The script needs Node.js 26, and installs the npm packages in package-lock.json. When run as root on Debian, it also
+# installs whichever of these are missing: Chromium, HAProxy, nginx, sqlite3, ip and Python's cryptography. If it cannot
+# install them, the test is reported as skipped (or as failed, with CI=true).
 set -uo pipefail
 cd "$(dirname "$0")"
 
@@ -37,6 +37,8 @@ find_python() {
 	return 1
 }
 
+command -v npm >/dev/null || unable "install Node.js 26"
+
 missing=()
 if [[ "${1:-}" == clients ]]; then
 	PATH=$PATH:/usr/sbin
@@ -46,8 +48,6 @@ if [[ "${1:-}" == clients ]]; then
 fi
 [[ "${1:-}" != payments ]] || command -v sqlite3 >/dev/null || missing+=(sqlite3)
 [[ "${1:-}" != payments ]] || command -v ip >/dev/null || missing+=(iproute2)
-command -v node >/dev/null || missing+=(nodejs)
-command -v npm >/dev/null || missing+=(npm)
 find_chromium >/dev/null || missing+=(chromium)
 if ((${#missing[@]})); then
 	[[ $(id -u) == 0 ]] && command -v apt-get >/dev/null || unable "install ${missing[*]}"
@@ -59,7 +59,7 @@ export CHROMIUM
 
 install_packages() {
 	cmp -s "$1/package-lock.json" "$1/node_modules/.installed" && return
-	(cd "$1" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error) ||
+	(cd "$1" && npm ci --engine-strict --ignore-scripts --no-audit --no-fund --loglevel=error) ||
 		unable "npm could not install the packages in $1/package-lock.json"
 	cp "$1/package-lock.json" "$1/node_modules/.installed"
 }
@@ -69,8 +69,6 @@ install_packages .
 [[ $1 != picture ]] || exec node picture.mjs
 
 client=../../client/typescript
-node -e 'const [a, b] = process.versions.node.split("."); process.exit(a * 100 + +b < 2019 ? 1 : 0)' ||
-	unable "the client needs Node.js 20.19 or newer"
 install_packages $client
 npm --prefix $client run --silent build || exit
 if [[ $1 == payments ]]; then

@@ -1,4 +1,5 @@
-// A connection to a SQLite database through the sqlite3 shell, because Node.js 20 has no built-in driver.
+// A connection to a SQLite database through the sqlite3 shell. node:sqlite is synchronous, so waiting for a lock would
+// stall the proxies that run in the same process.
 import { spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 
