@@ -16,7 +16,7 @@ var withGaia = flag.Bool("gaia", false,
 	"build gaiad, the Cosmos Hub node, which takes many minutes, and run TestGaia")
 
 // gaiad builds the Cosmos Hub node. Its JSON library, sonic, is upgraded because the pinned version does not compile
-// with Go 1.26.
+// with recent versions of Go.
 var gaiad program = sync.OnceValues(func() (string, error) {
 	return fromSources("gaiad", "GAIAD", "github.com/cosmos/gaia/v25@v25.1.1", "github.com/bytedance/sonic@v1.15.5")
 })

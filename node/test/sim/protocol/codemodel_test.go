@@ -213,17 +213,14 @@ func (m *model) explore(first modelState) (states int, stuck *modelState) {
 	var before [][]int // for each state, its predecessors by steps other than crashes
 	for i := 0; i < len(all); i++ {
 		before = append(before, nil)
-		add := func(s modelState) int {
-			j, known := index[s]
-			if !known {
-				j = len(all)
-				index[s] = j
+		add := func(s modelState) {
+			if _, known := index[s]; !known {
+				index[s] = len(all)
 				all = append(all, s)
 			}
-			return j
 		}
-		m.next(all[i], func(s modelState) { add(s) })
-		m.crash(all[i], func(s modelState) { add(s) })
+		m.next(all[i], add)
+		m.crash(all[i], add)
 	}
 	for i, s := range all {
 		m.next(s, func(to modelState) { j := index[to]; before[j] = append(before[j], i) })
