@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/big"
+	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
@@ -94,21 +95,30 @@ func TestInvalidMapDeclarations(t *testing.T) {
 		Item  item `json:",embed"` // Price would hide Item.Price
 		Price Amount
 	}
+	type formatted struct {
+		At time.Time `json:",format:unix"`
+	}
+	type percent struct{ big.Rat } // its AppendText would override a MarshalText of percent
 	NewValue[struct{ Amount }]("alone")
 	index := NewIndex("i", func(int, int) int { return 0 })
 	NewMap("first", index)
 	for want, declare := range map[string]func(){
-		"the name":            func() { NewMap[int, int]("a\x00") },
-		"in a key":            func() { NewMap[float64, int]("a") },
-		"rounded":             func() { NewMap[int, []struct{ Rate float32 }]("a") },
-		"not be stored":       func() { NewValue[struct{ n int }]("a") },
-		"cannot be store":     func() { NewValue[any]("a") },
-		"use a named field":   func() { NewValue[deposit]("a") },
-		"two fields":          func() { NewValue[repriced]("a") },
-		"field StreamLabel":   func() { NewValue[streamed]("a") },
-		"field AppendedLabel": func() { NewValue[appended]("a") },
-		`option "embed"`:      func() { NewValue[inlined]("a") },
-		"another Map":         func() { NewMap("second", index) },
+		"the name":                              func() { NewMap[int, int]("a\x00") },
+		"in a key":                              func() { NewMap[float64, int]("a") },
+		"rounded":                               func() { NewMap[int, []struct{ Rate float32 }]("a") },
+		"not be stored":                         func() { NewValue[struct{ n int }]("a") },
+		"cannot be store":                       func() { NewValue[any]("a") },
+		"use a named field":                     func() { NewValue[deposit]("a") },
+		"two fields":                            func() { NewValue[repriced]("a") },
+		"only the embedded field StreamLabel":   func() { NewValue[streamed]("a") },
+		"only the embedded field AppendedLabel": func() { NewValue[appended]("a") },
+		"keys of map[*string]":                  func() { NewValue[map[*string]int]("a") },
+		"keys of map[float64]":                  func() { NewValue[map[float64]int]("a") },
+		"field Rat would":                       func() { NewValue[percent]("a") },
+		"field Addr would":                      func() { NewValue[map[struct{ netip.Addr }]int]("a") },
+		"formatted.At":                          func() { NewValue[formatted]("a") },
+		"inlined.Item":                          func() { NewValue[inlined]("a") },
+		"another Map":                           func() { NewMap("second", index) },
 		"requires an oldKey": func() {
 			MovedMap("b", NewMap[int, int]("a"), func(_, v int) (string, int) { return "", v }, nil)
 		},

@@ -3,6 +3,7 @@ package chain
 import (
 	"cmp"
 	"encoding"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"reflect"
@@ -136,7 +137,7 @@ func jsonKindOf(t reflect.Type) jsonKind {
 	switch p := reflect.PointerTo(t); {
 	case t == reflect.TypeFor[PublicKey](), t == reflect.TypeFor[Amount](), t == reflect.TypeFor[time.Time]():
 		return jsonStrictText
-	case hasJSONUnmarshaler(t):
+	case hasJSONUnmarshaler(t) && t != reflect.TypeFor[json.Number]():
 		return jsonCustom
 	case p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()), t.Kind() == reflect.String:
 		return jsonText

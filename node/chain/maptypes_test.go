@@ -46,6 +46,7 @@ func TestTypeCompatibility(t *testing.T) {
 		{inner{}, quoted{}, false},
 		{inner{}, json.RawMessage{}, true},
 		{json.RawMessage{}, inner{}, false},
+		{inner{}, json.Number(""), false},
 	} {
 		err := typePairs{}.checkCompatible("the value", reflect.TypeOf(c.before), reflect.TypeOf(c.next))
 		if (err == nil) != c.reads {

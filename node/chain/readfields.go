@@ -136,7 +136,7 @@ func decoderOf(t reflect.Type, zero bool, depth int) (decoder, error) {
 			return problem
 		}}, nil
 	case isText(t):
-		return decoder{jsonscan.KindString, readText}, nil
+		return decoder{jsonscan.KindString, readText}, checkPromotedMarshaler(t)
 	}
 	switch t.Kind() { //nolint:exhaustive // all others are not supported
 	case reflect.String:

@@ -20,21 +20,26 @@ const MaxNameBytes = 64
 
 var (
 	compactOptions = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.EscapeForHTML(false))
-	exactOptions   = jsonv2.JoinOptions(compactOptions, jsontext.AllowInvalidUTF8(false))
+	exactOptions   = jsonv2.JoinOptions(compactOptions,
+		jsontext.AllowInvalidUTF8(false), jsontext.AllowDuplicateNames(false))
 )
 
 // CompactJSON encodes v as [json.Marshal] does, but without HTML escapes. It replaces invalid UTF-8 in a string with
 // U+FFFD, so use [ExactJSON] for data that an App signs or stores.
 func CompactJSON(v any) ([]byte, error) { return jsonv2.Marshal(v, compactOptions) }
 
-// ExactJSON is like [CompactJSON], but returns an error if v contains invalid UTF-8, or raw JSON with an unpaired
-// surrogate. Replacing them would lose data, and the encoding of the replacement has changed between versions of Go.
+// ExactJSON is like [CompactJSON], but returns an error for:
+//
+//   - Invalid UTF-8, or an unpaired surrogate in raw JSON. Replacing them would lose data, and the encoding of the
+//     replacement has changed between versions of Go. It cannot see a replacement that a custom marshaler makes.
+//   - An object with duplicate names. Different keys of a Go map can encode to one name, and would be in random order.
 func ExactJSON(v any) ([]byte, error) {
 	text, err := jsonv2.Marshal(v, exactOptions)
 	if err == nil {
 		return text, nil
 	}
-	if _, err := CompactJSON(v); err != nil {
+	// The encoder has no distinct error for invalid UTF-8, so see whether allowing it helps.
+	if _, err := jsonv2.Marshal(v, exactOptions, jsontext.AllowInvalidUTF8(true)); err != nil {
 		return nil, err
 	}
 	return nil, errors.New("a string is not valid UTF-8: truncate strings only at rune boundaries")

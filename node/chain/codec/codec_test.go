@@ -20,6 +20,7 @@ func TestExactJSON(t *testing.T) {
 		"invalid raw JSON":       {value: json.RawMessage("\"\xff\""), wantErr: notUTF8},
 		"unpaired surrogate":     {value: json.RawMessage(`"\ud83d"`), wantErr: notUTF8},
 		"invalid quoted string":  {value: quotedString{"\xff"}, wantErr: notUTF8},
+		"keys with one name":     {value: map[*string]int{new("a"): 1, new("a"): 2}, wantErr: "duplicate"},
 		"another encoding error": {value: make(chan int), wantErr: "unsupported type"},
 	} {
 		got, err := ExactJSON(tt.value)

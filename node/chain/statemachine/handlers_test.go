@@ -2,6 +2,7 @@ package statemachine
 
 import (
 	"errors"
+	"math/big"
 	"reflect"
 	"strings"
 	"testing"
@@ -27,6 +28,7 @@ func TestHandlersRefuseTypes(t *testing.T) {
 	g := shopGenesis(newWallets(1))
 	for problem, h := range map[string]chain.Handler{
 		"float64 is not supported": chain.On("x", func(*chain.Context, struct{ Price float64 }) error { return nil }),
+		"use a named field":        chain.On("x", func(*chain.Context, struct{ Rate struct{ big.Rat } }) error { return nil }),
 		"is not supported":         chain.On("x", func(*chain.Context, struct{ Data []byte }) error { return nil }),
 		"not a struct":             chain.On("x", func(*chain.Context, string) error { return nil }),
 		"contains itself":          chain.On("x", func(*chain.Context, recursive) error { return nil }),

@@ -51,6 +51,8 @@ func eventCases(tr *transcript) {
 	run("event without fields", emitValue(nil))
 	run("event with every kind of value", emitValue(richValue()))
 	run("event with raw JSON", emitValue(json.RawMessage(`{ "b": 1.50, "a": "<\u0041>" }`)))
+	run("event with a line separator in raw JSON", emitValue(json.RawMessage("{\"a\":\"\u2028\"}")))
+	run("event with duplicate names in raw JSON", emitValue(json.RawMessage(`{"a":1,"a":2}`)))
 	run("event with invalid UTF-8", emitValue(map[string]string{"a": "\xff"}))
 	run("event with invalid UTF-8 in raw JSON", emitValue(json.RawMessage("{\"a\":\"\xff\"}")))
 	run("event with an unpaired surrogate in raw JSON", emitValue(json.RawMessage(`{"a":"\ud83d"}`)))
