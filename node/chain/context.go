@@ -146,8 +146,8 @@ func (c *Context) Burn(from PublicKey, asset string, amount Amount) error {
 	return c.env.Burn(from, asset, amount)
 }
 
-// Emit adds an event to the transaction's receipt and to the block's events. fields must encode as a JSON object in
-// valid UTF-8 with at most 64 levels, and nil means an empty object. typ must consist of 1 to 64 characters from
+// Emit adds an event to the transaction's receipt and to the block's events. fields must encode as a JSON object that
+// [Map.Set] would accept, and nil means an empty object. typ must consist of 1 to 64 characters from
 // A-Z a-z 0-9 . _ : / -. Events must be deterministic, because their hash is part of the state. Events emitted by a
 // rejected transaction or during Genesis are discarded.
 //

@@ -69,6 +69,16 @@ func (l StreamLabel) MarshalJSONTo(enc *jsontext.Encoder) error {
 
 func (l AppendedLabel) AppendText(b []byte) ([]byte, error) { return append(b, l.Text...), nil }
 
+// pointerKey has a text marshaler that encoding/json does not call for the key of a Go map.
+type pointerKey struct{ Text string }
+
+func (k *pointerKey) MarshalText() ([]byte, error) { return []byte(k.Text), nil }
+
+func (k *pointerKey) UnmarshalText(text []byte) error {
+	k.Text = string(text)
+	return nil
+}
+
 func TestInvalidMapDeclarations(t *testing.T) {
 	NewMap[string, struct {
 		At     time.Time
@@ -99,6 +109,19 @@ func TestInvalidMapDeclarations(t *testing.T) {
 		At time.Time `json:",format:unix"`
 	}
 	type percent struct{ big.Rat } // its AppendText would override a MarshalText of percent
+	type Grouped struct{ Group string }
+	type regrouped struct {
+		*Grouped
+		Group int
+	}
+	type List struct {
+		*List
+		N int
+	}
+	NewValue[List]("recursive")
+	NewValue[struct{ time.Time }]("promoted")
+	NewValue[map[string]struct{ N *big.Int }]("pointers")
+	NewValue[map[string][]big.Int]("slices")
 	NewValue[struct{ Amount }]("alone")
 	index := NewIndex("i", func(int, int) int { return 0 })
 	NewMap("first", index)
@@ -114,8 +137,12 @@ func TestInvalidMapDeclarations(t *testing.T) {
 		"only the embedded field AppendedLabel": func() { NewValue[appended]("a") },
 		"keys of map[*string]":                  func() { NewValue[map[*string]int]("a") },
 		"keys of map[float64]":                  func() { NewValue[map[float64]int]("a") },
-		"field Rat would":                       func() { NewValue[percent]("a") },
-		"field Addr would":                      func() { NewValue[map[struct{ netip.Addr }]int]("a") },
+		"field Rat can":                         func() { NewValue[percent]("a") },
+		"field Addr can":                        func() { NewValue[map[struct{ netip.Addr }]int]("a") },
+		"keys of map[chain.pointerKey":          func() { NewValue[map[pointerKey]int]("a") },
+		"inside a Go map":                       func() { NewValue[map[string][1]struct{ N big.Int }]("a") },
+		"needs UnmarshalText":                   func() { NewValue[AppendedLabel]("a") },
+		"JSON name Group":                       func() { NewValue[regrouped]("a") },
 		"formatted.At":                          func() { NewValue[formatted]("a") },
 		"inlined.Item":                          func() { NewValue[inlined]("a") },
 		"another Map":                           func() { NewMap("second", index) },

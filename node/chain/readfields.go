@@ -87,6 +87,9 @@ func layoutAt(t reflect.Type, depth int) ([]fieldLayout, error) {
 		if f.Anonymous {
 			return nil, fmt.Errorf("%s embeds %s, which is not supported", t, f.Name)
 		}
+		if hasUnsupportedOption(options) {
+			return nil, fmt.Errorf("%s.%s: %w", t, f.Name, errJSONOption)
+		}
 		if name == "" {
 			name = f.Name
 		}
@@ -122,6 +125,9 @@ var errUnsupported = errors.New(
 		"struct or slice of these")
 
 func decoderOf(t reflect.Type, zero bool, depth int) (decoder, error) {
+	if err := checkMarshalers(t); err != nil {
+		return decoder{}, err
+	}
 	switch {
 	case t == reflect.TypeFor[PublicKey]():
 		return decoder{jsonscan.KindString, func(v jsonscan.Value, into reflect.Value) string {
@@ -136,7 +142,7 @@ func decoderOf(t reflect.Type, zero bool, depth int) (decoder, error) {
 			return problem
 		}}, nil
 	case isText(t):
-		return decoder{jsonscan.KindString, readText}, checkPromotedMarshaler(t)
+		return decoder{jsonscan.KindString, readText}, nil
 	}
 	switch t.Kind() { //nolint:exhaustive // all others are not supported
 	case reflect.String:

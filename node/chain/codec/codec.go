@@ -42,7 +42,7 @@ func ExactJSON(v any) ([]byte, error) {
 	if _, err := jsonv2.Marshal(v, exactOptions, jsontext.AllowInvalidUTF8(true)); err != nil {
 		return nil, err
 	}
-	return nil, errors.New("a string is not valid UTF-8: truncate strings only at rune boundaries")
+	return nil, errors.New("a string is not valid UTF-8, for example because it was truncated inside a character")
 }
 
 // MaxStoredDepth is how deeply the objects and arrays of an event or a map value may be nested. It is far below the

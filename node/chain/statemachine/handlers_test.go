@@ -29,9 +29,15 @@ func TestHandlersRefuseTypes(t *testing.T) {
 	for problem, h := range map[string]chain.Handler{
 		"float64 is not supported": chain.On("x", func(*chain.Context, struct{ Price float64 }) error { return nil }),
 		"use a named field":        chain.On("x", func(*chain.Context, struct{ Rate struct{ big.Rat } }) error { return nil }),
-		"is not supported":         chain.On("x", func(*chain.Context, struct{ Data []byte }) error { return nil }),
-		"not a struct":             chain.On("x", func(*chain.Context, string) error { return nil }),
-		"contains itself":          chain.On("x", func(*chain.Context, recursive) error { return nil }),
+		`options "embed"`: chain.On("x", func(*chain.Context, struct {
+			Inner struct{ N int } `json:",embed"`
+		},
+		) error {
+			return nil
+		}),
+		"is not supported": chain.On("x", func(*chain.Context, struct{ Data []byte }) error { return nil }),
+		"not a struct":     chain.On("x", func(*chain.Context, string) error { return nil }),
+		"contains itself":  chain.On("x", func(*chain.Context, recursive) error { return nil }),
 		`the field name "type"`: chain.On("x", func(*chain.Context, struct {
 			T string `json:"type"`
 		},

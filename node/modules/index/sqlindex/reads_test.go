@@ -233,7 +233,8 @@ func TestHostileContent(t *testing.T) {
 	onBoth(t, func(w *testEnv) {
 		x := w.start("indexer")
 		for _, text := range []string{
-			`{"a":"\u0000","\u0000":1}`, `{"a":"\ud800"}`, `{"a":"\\u0000 \\\u0000"}`, "{\"a\":\"\\t\\n\\\\N\u2028\"}",
+			`{"a":"\u0000","\u0000":1}`, `{"a":"\ud83d\ude00"}`, `{"a":"\\u0000 \\\u0000"}`,
+			"{\"a\":\"\\t\\n\\\\N\u2028\"}",
 			`{"amount":"x","a":1e999999}`, `{"a":1` + strings.Repeat("0", 20_000) + `}`, `{"a":[1e-400,1E+400,-0]}`,
 			`{"a":` + strings.Repeat("[", codec.MaxStoredDepth-1) + strings.Repeat("]", codec.MaxStoredDepth-1) + `}`,
 		} {
