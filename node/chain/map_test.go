@@ -69,8 +69,13 @@ func (l StreamLabel) MarshalJSONTo(enc *jsontext.Encoder) error {
 
 func (l AppendedLabel) AppendText(b []byte) ([]byte, error) { return append(b, l.Text...), nil }
 
-// pointerKey has a text marshaler that encoding/json does not call for the key of a Go map.
-type pointerKey struct{ Text string }
+// pointerKey and pointerEnum have text marshalers that encoding/json does not call for the key of a Go map.
+type (
+	pointerKey  struct{ Text string }
+	pointerEnum int
+)
+
+func (e *pointerEnum) MarshalText() ([]byte, error) { return fmt.Append(nil, "e", int(*e)), nil }
 
 func (k *pointerKey) MarshalText() ([]byte, error) { return []byte(k.Text), nil }
 
@@ -143,6 +148,7 @@ func TestInvalidMapDeclarations(t *testing.T) {
 		"inside a Go map":                       func() { NewValue[map[string][1]struct{ N big.Int }]("a") },
 		"needs UnmarshalText":                   func() { NewValue[AppendedLabel]("a") },
 		"JSON name Group":                       func() { NewValue[regrouped]("a") },
+		"marshaler of chain.pointerEnum":        func() { NewValue[map[pointerEnum]int]("a") },
 		"formatted.At":                          func() { NewValue[formatted]("a") },
 		"inlined.Item":                          func() { NewValue[inlined]("a") },
 		"another Map":                           func() { NewMap("second", index) },

@@ -56,7 +56,7 @@ func (seen typeUses) checkStorable(t reflect.Type, addressable bool) error {
 		if key.Kind() != reflect.String && !isInteger(key) && (!isText(key) || !isMarshaler(key)) {
 			return fmt.Errorf("the keys of %s cannot be stored: use strings, integers or a text marshaler", t)
 		}
-		return cmp.Or(checkMarshalers(key), seen.checkStorable(t.Elem(), false))
+		return cmp.Or(checkMarshalers(key), seen.checkStorable(key, false), seen.checkStorable(t.Elem(), false))
 	case reflect.Struct:
 		for f := range t.Fields() {
 			if f.Tag.Get("json") == "-" {
@@ -109,7 +109,7 @@ func hasUnsupportedOption(options string) bool {
 	return strings.Contains(options, "embed") || strings.Contains(options, "format:")
 }
 
-// checkMarshalers returns an error if t would be encoded in one format but decoded in another, because encoding/json
+// checkMarshalers returns an error if t could be encoded in one format but decoded in another, because encoding/json
 // prefers MarshalJSONTo and AppendText to MarshalJSON and MarshalText. It does so even if the method is only promoted
 // from an embedded type, such as big.Rat.
 func checkMarshalers(t reflect.Type) error {
@@ -120,8 +120,11 @@ func checkMarshalers(t reflect.Type) error {
 		return nil
 	}
 	for f := range t.Fields() {
+		if !f.Anonymous {
+			continue
+		}
 		inner := derefType(f.Type)
-		if f.Anonymous && (hasMethods[jsonv2.MarshalerTo](inner) || hasMethods[encoding.TextAppender](inner)) {
+		if hasMethods[jsonv2.MarshalerTo](inner) || hasMethods[encoding.TextAppender](inner) {
 			return fmt.Errorf("the embedded field %s can override the marshaler of %s: "+
 				"use a named field, and call its marshalers explicitly", f.Name, t)
 		}
