@@ -31,6 +31,9 @@ var (
 const (
 	gwei   = 1_000_000_000
 	maxGas = 1 << 24 // gas limit per transaction (EIP-7825)
+	// maxDeployGas applies to a deployment whose estimate exceeds maxGas. Since the Amsterdam fork, storing the
+	// contract's code costs more than maxGas, and that cost does not count toward the limit (EIP-8037).
+	maxDeployGas = 3 * maxGas
 
 	// refreshInterval is how long the client caches nonces and fees.
 	refreshInterval = 500 * time.Millisecond
@@ -344,5 +347,9 @@ func (c *Client) estimateGas(ctx context.Context, to *ethsig.Address, value *big
 	}
 	var gas ethwire.Quantity
 	err := c.tryProviders(ctx, func(p *provider) error { return p.call(ctx, &gas, "eth_estimateGas", call) })
-	return min(uint64(gas)+uint64(gas)/10, maxGas), err
+	limit := uint64(maxGas)
+	if to == nil && gas > maxGas {
+		limit = maxDeployGas
+	}
+	return min(uint64(gas)+uint64(gas)/10, limit), err
 }
