@@ -72,7 +72,7 @@ func writeFixture(t *testing.T) {
 	name := fixtureName(t, filepath.Join(dir, "data"))
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		t.Fatalf("%s exists. It stays as it is from its release on; before, delete it first", name)
+		t.Fatalf("%s already exists; delete it first, unless a published release uses its format", name)
 	}
 	if err != nil {
 		t.Fatal(err)
