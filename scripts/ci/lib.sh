@@ -26,7 +26,9 @@ racetest() {
 	for package in "${uninstrumented[@]}"; do
 		flags+=("-gcflags=$package=-dwarf=false -race=false")
 	done
-	CGO_ENABLED=1 gotest -race "${flags[@]}" "$@"
+	# Uninstrumented packages would call the size-specialized allocators, which do not tell the detector about reused
+	# memory, so it would report races with that memory's previous owner.
+	CGO_ENABLED=1 GOEXPERIMENT=nosizespecializedmalloc gotest -race "${flags[@]}" "$@"
 }
 
 # test_mutants FLAG... checks that ordinary tests fail with the mutants whose names match the regular expression MUTANT.
