@@ -120,8 +120,9 @@ func (s *soak) sample(ctx context.Context, start time.Time, file string) (err er
 	}
 }
 
-// warmUp creates the accounts. The payer is an account that the load generator leaves idle. Call it before the load
-// starts: the warm-up saturates the machine, which would distort the load's latencies and its clients' hedging delays.
+// warmUp creates the accounts and takes the first backup. The payer is an account that the load generator leaves idle.
+// Call it before the load starts: the warm-up saturates the machine, which would distort the load's latencies and its
+// clients' hedging delays.
 func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
 	fmt.Printf("creating %d accounts\n", s.accounts)
 	c, err := client.New(s.cl.URLs(), client.Options{HTTP: s.cl.HTTP, Hedge: 10 * time.Second})
@@ -152,6 +153,11 @@ func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
 				return err
 			}
 		}
+	}
+	// The first backup exports the whole warm-up. On two cores, doing that during the first faults delays heartbeats
+	// enough to cause elections.
+	if err := s.backups.saveLast(ctx); err != nil {
+		return fmt.Errorf("take the first backup: %w", err)
 	}
 	// The checks measure time from the start of the load, so the warm-up's payments get negative times.
 	took := time.Since(startedAt)
