@@ -18,7 +18,7 @@ type Report struct {
 // the end of calls such as [Core.Step] and [Core.Tick], and in [Core.Process].
 type Hook interface {
 	// Observe is called after a change of the term, role, leader or configuration, so that the application can update
-	// its own state before it handles anything else.
+	// its own state before it handles anything else. It is called again when a new term has become durable.
 	Observe(now Instant, s Status)
 	// Report returns a description of the application's data, which is attached to this node's vote. The winner
 	// compares the reports to find the most up-to-date data. A report must describe only durable data.

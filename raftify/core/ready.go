@@ -150,15 +150,18 @@ func (c *Core) Durable(now Instant, seq uint64) {
 		done = append(done, c.pending[0])
 		c.pending = c.pending[1:]
 	}
-	old := c.durableCfg.Version
+	oldVersion, oldTerm := c.durableCfg.Version, c.durableTerm
 	for _, p := range done {
 		c.durableCfg = p.cfg
 		c.durableTerm = p.term
 	}
+	if c.durableTerm != oldTerm {
+		c.notifyHook(now)
+	}
 	// Acknowledge the latest heartbeat if the acknowledgement was waiting for this write. Also acknowledge it again if
 	// a newer configuration has just become durable, because the leader cannot make its next membership change until a
 	// majority has reported storing this one (R14, R15).
-	if !c.heartbeat.acked || c.durableCfg.Version != old {
+	if !c.heartbeat.acked || c.durableCfg.Version != oldVersion {
 		c.ackHeartbeat(now)
 	}
 	for _, p := range done {

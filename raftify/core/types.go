@@ -400,6 +400,10 @@ type Status struct {
 	Transferring bool
 	Leader       NodeID // "" if unknown
 	Cfg          Configuration
+	// DurableTerm is the latest term that is durable on this node. An application message must not carry a higher term
+	// if its receiver passes it to [Core.Admit]. The receiver would remember that term, and would treat this node's
+	// data directory as a stale copy if the node lost the term in a crash (R1, R3).
+	DurableTerm Term
 	// DurableCfg is the latest configuration that is durable on this node. A leader counts the majority for a commit in
 	// this configuration, because [Status.Cfg] may be newer and could still be lost in a crash (R10).
 	DurableCfg Configuration

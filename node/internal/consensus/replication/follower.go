@@ -248,6 +248,9 @@ func (c *Chain) sendNack() {
 	if !c.isRefusing() || c.status.Leader == "" || c.status.Leader == c.opt.ID {
 		return
 	}
+	if c.status.DurableTerm != c.status.Term {
+		return // a crash could still lose the Nack's term (R1); a heartbeat after the fsync triggers the Nack
+	}
 	c.nackAt = c.now
 	c.send(c.status.Leader, Message{Type: MsgNack, Ref: c.refused})
 }
