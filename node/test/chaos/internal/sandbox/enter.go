@@ -42,26 +42,8 @@ func Enter(ctx context.Context) (int, error) {
 	if err := cmd.Start(); err != nil {
 		return 1, fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
-	again := make(chan os.Signal, 2)
-	signal.Notify(again, os.Interrupt, syscall.SIGTERM)
-	defer signal.Stop(again)
 	ended := make(chan struct{})
-	go func() {
-		select {
-		case <-ctx.Done():
-			_ = cmd.Process.Signal(syscall.SIGTERM)
-		case <-ended:
-			return
-		}
-		for {
-			select {
-			case <-again:
-				_ = cmd.Process.Kill()
-			case <-ended:
-				return
-			}
-		}
-	}()
+	go stopWhenDone(ctx, cmd.Process, ended)
 	err = cmd.Wait()
 	close(ended)
 	var exit *exec.ExitError
@@ -72,6 +54,25 @@ func Enter(ctx context.Context) (int, error) {
 		return exit.ExitCode(), nil
 	default:
 		return 1, fmt.Errorf("the sandbox ended: %w", err)
+	}
+}
+
+// stopWhenDone sends p SIGTERM when ctx is done, and kills it at the next signal. It returns when ended is closed.
+func stopWhenDone(ctx context.Context, p *os.Process, ended <-chan struct{}) {
+	select {
+	case <-ctx.Done():
+	case <-ended:
+		return
+	}
+	// Subscribe only now, or the signal that ended ctx would also count as the second.
+	again := make(chan os.Signal, 1)
+	signal.Notify(again, os.Interrupt, syscall.SIGTERM)
+	defer signal.Stop(again)
+	_ = p.Signal(syscall.SIGTERM) // fails only if the process has exited
+	select {
+	case <-again:
+		_ = p.Kill()
+	case <-ended:
 	}
 }
 

@@ -8,8 +8,10 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -77,6 +79,44 @@ func TestNothingIsLeftAfterSIGKILL(t *testing.T) {
 	}
 	_ = outside.Wait()
 	awaitRuns(t, mark, false)
+}
+
+// The first signal must let the sandbox shut down in its own time. Only the second kills it.
+func TestOnlyTheSecondSignalKills(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), "sh", "-c",
+		`trap 'sleep 0.2; echo finished' TERM; echo ready; while sleep 0.01; do :; done`)
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	expect := func(want string) {
+		t.Helper()
+		var got string
+		if _, err := fmt.Fscanln(out, &got); got != want {
+			t.Fatalf("read %q, %v; want %q", got, err, want)
+		}
+	}
+	interrupt := func() {
+		t.Helper()
+		if err := syscall.Kill(os.Getpid(), syscall.SIGINT); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt)
+	defer stop()
+	go stopWhenDone(ctx, cmd.Process, t.Context().Done())
+	expect("ready")
+
+	interrupt()
+	expect("finished")
+
+	interrupt()
+	if err := cmd.Wait(); err == nil || err.Error() != "signal: killed" {
+		t.Errorf("after the second signal: %v, want the process to be killed", err)
+	}
 }
 
 // awaitRuns waits until runs returns want.
