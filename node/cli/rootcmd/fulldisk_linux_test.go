@@ -301,9 +301,11 @@ func TestReserveCoversTheLastCheckpoint(t *testing.T) {
 		c.awaitFull(true)
 		c.hold()
 		c.wantRows(c.Nodes...)
+		// The node must also start on the full disk. It then deletes its old WAL files, which restores the reserve.
 		c.restart()
-		c.awaitFull(true)
 		c.wantRows(c.Nodes...)
+		c.awaitFull(false)
+		c.addBlocks(1)
 	})
 }
 
