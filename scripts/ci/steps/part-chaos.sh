@@ -6,3 +6,4 @@ scripts/ci/setup.sh race
 (cd node/test/chaos && racetest -count=1 ./...)
 chaos '--short --injected'
 chaos '--only sustained-loss,power-off,connection-flood --out chaos-report/tolerated'
+chaos '--only far-leader,lossy-leader,starved-leader --out chaos-report/degraded'

@@ -29,12 +29,12 @@ func degradedKinds() []Kind {
 		{
 			Name: "far-leader", Class: Network, MinNodes: 3, Exclusive: true, needs: noneSpared,
 			Text:   "the leader's links add 50 ms of latency in each direction; status must report it",
-			inject: slowLeaderLinks(fabric.Rule{Delay: 50 * time.Millisecond}),
+			inject: slowLeaderLinks(fabric.Rule{Delay: 50 * time.Millisecond}, slowOrDistant()),
 		},
 		{
 			Name: "lossy-leader", Class: Network, MinNodes: 3, Exclusive: true, needs: noneSpared,
 			Text:   "the leader's links lose a quarter of the packets; status must report it",
-			inject: slowLeaderLinks(fabric.Rule{Loss: 0.25}),
+			inject: slowLeaderLinks(fabric.Rule{Loss: 0.25}, problem(api.ReasonSlow)),
 		},
 		{
 			Name: "starved-leader", Class: Process, MinNodes: 3, Exclusive: true, needs: noneSpared,
@@ -49,7 +49,7 @@ func narrowLinks(_ context.Context, w *World, rng *rand.Rand) (*Active, error) {
 		nil
 }
 
-func slowLeaderLinks(rule fabric.Rule) injector {
+func slowLeaderLinks(rule fabric.Rule, want symptom) injector {
 	return func(ctx context.Context, w *World, rng *rand.Rand) (*Active, error) {
 		w.awaitFast(ctx)
 		lead, err := w.leader(ctx)
@@ -57,7 +57,7 @@ func slowLeaderLinks(rule fabric.Rule) injector {
 			return nil, err
 		}
 		a := w.linkFault("the links of "+w.name(lead), []int{lead}, bothWays([]int{lead}, w.others(rng, lead), rule))
-		w.expectProblem(ctx, lead, api.ReasonSlow)
+		w.expectSymptom(ctx, lead, want)
 		return a, nil
 	}
 }
@@ -79,7 +79,7 @@ func throttleLeader(ctx context.Context, w *World, rng *rand.Rand) (*Active, err
 		}
 		done <- err
 	}()
-	w.expectProblem(ctx, i, api.ReasonSlow)
+	w.expectSymptom(ctx, i, problem(api.ReasonSlow))
 	return &Active{Targets: []string{n.ID}, Detail: "5 % of the time", Heal: func(context.Context) error {
 		defer w.release(i)
 		close(end)
@@ -87,38 +87,58 @@ func throttleLeader(ctx context.Context, w *World, rng *rand.Rand) (*Active, err
 	}}, nil
 }
 
-// hasProblem fetches the cluster status from another node, and reports whether it lists the given problem for node i.
-func (w *World) hasProblem(ctx context.Context, i int, reason api.Reason) (c api.Cluster, has bool) {
+// symptom is something that the cluster status can report about a member.
+type symptom struct {
+	name    string
+	matches func(api.ClusterMember) bool
+}
+
+// problem returns the symptom of a member that has a health problem with the given reason.
+func problem(reason api.Reason) symptom {
+	return symptom{string(reason), func(m api.ClusterMember) bool {
+		return slices.ContainsFunc(m.Problems, func(p api.Problem) bool { return p.Reason == reason })
+	}}
+}
+
+// slowOrDistant returns the symptom of a member that is slow, or far from the others. Distance is a health problem
+// only while the member leads.
+func slowOrDistant() symptom {
+	return symptom{"slow or distant", func(m api.ClusterMember) bool {
+		return m.Distant || problem(api.ReasonSlow).matches(m)
+	}}
+}
+
+// hasSymptom fetches the cluster status from another node, and reports whether it lists s for node i.
+func (w *World) hasSymptom(ctx context.Context, i int, s symptom) (c api.Cluster, has bool) {
 	other := w.Cluster.Nodes[(i+1)%len(w.Cluster.Nodes)]
 	_ = other.GetJSON(ctx, time.Second, "/v1/cluster", &c) // on error, c lists no members
 	return c, slices.ContainsFunc(c.Members, func(m api.ClusterMember) bool {
-		return m.ID == w.label(i) &&
-			slices.ContainsFunc(m.Problems, func(p api.Problem) bool { return p.Reason == reason })
+		return m.ID == w.label(i) && s.matches(m)
 	})
 }
 
-// awaitFast waits until no node is still reported as slow because of an earlier fault.
+// awaitFast waits until no node is still reported as slow or distant because of an earlier fault.
 func (w *World) awaitFast(ctx context.Context) {
 	for _, i := range w.nodes() {
 		_ = w.waitUntil(ctx, detectionTimeout, func() bool {
-			_, slow := w.hasProblem(ctx, i, api.ReasonSlow)
+			_, slow := w.hasSymptom(ctx, i, slowOrDistant())
 			return !slow
 		})
 	}
 }
 
-// expectProblem waits until the cluster status reports the given problem for node i, or the node exits.
-func (w *World) expectProblem(ctx context.Context, i int, reason api.Reason) {
+// expectSymptom waits until the cluster status reports s for node i, or the node exits.
+func (w *World) expectSymptom(ctx context.Context, i int, s symptom) {
 	n, startedAt := w.Cluster.Nodes[i], time.Now()
 	var c api.Cluster
 	err := w.waitUntil(ctx, detectionTimeout, func() (named bool) {
-		c, named = w.hasProblem(ctx, i, reason)
+		c, named = w.hasSymptom(ctx, i, s)
 		return named || !n.Running()
 	})
 	if err != nil && ctx.Err() == nil {
-		w.reportViolation("status did not report %s as %s within %v: %+v", n.ID, reason, detectionTimeout, c.Verdict)
+		w.reportViolation("status did not report %s as %s within %v: %+v", n.ID, s.name, detectionTimeout, c.Verdict)
 	} else if err == nil && n.Running() {
-		w.Log("          status reports %s as %s after %.1f s; the leader is %s", n.ID, reason,
+		w.Log("          status reports %s as %s after %.1f s; the leader is %s", n.ID, s.name,
 			time.Since(startedAt).Seconds(), c.Leader)
 	}
 }
@@ -134,6 +154,6 @@ func (w *World) expectCorruption(ctx context.Context, i int) {
 		_, _ = n.Get(reading, fmt.Sprint("/v1/blocks/", h)) // corruption shows up in the metric below
 	}
 	if found, err := n.Metric(ctx, "baton_corruptions_total"); err == nil && found > 0 {
-		w.expectProblem(ctx, i, api.ReasonCorrupt)
+		w.expectSymptom(ctx, i, problem(api.ReasonCorrupt))
 	}
 }
