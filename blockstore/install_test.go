@@ -201,7 +201,7 @@ func TestInstallOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		late := tr.Subtree(nil, state.Root(), false)
+		late := tr.Subtree(nil, state.Root())
 		for pos, _, more := late.NextNeeded(); more; pos, _, more = late.NextNeeded() {
 			enc, err := state.NodeAt(pos)
 			if err == nil {

@@ -49,7 +49,7 @@ func (c *stateCopier) subtree(pos []byte, hash merkle.Hash) (merkle.NodeID, erro
 		return 0, errStopped
 	}
 	split := len(pos) < 17 // all keys share their first 15 nibbles
-	p := c.t.Subtree(pos, hash, split)
+	p := c.t.Subtree(pos, hash)
 	for {
 		pos, hash, ok := p.NextNeeded()
 		if !ok {
@@ -331,6 +331,47 @@ func TestSnapshotResumes(t *testing.T) {
 	}
 }
 
+// A writer that switches between states replaces some of its subtrees. Finish must refuse a state that links to a
+// replaced subtree, and the next writer must fetch that subtree again.
+func TestSnapshotLinksToReplacedSubtree(t *testing.T) {
+	l := newLedger(t, 45)
+	fs := vfs.NewMem()
+	s := mustOpen(t, fs)
+	write(t, s, Batch{Append: l.blocks[:1]})
+	tr, err := s.NewSnapshotWriter(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := stateCopier{t: tr, from: l.stateAt(t, 40)}
+	if _, err := first.subtree(nil, first.from.Root()); err != nil {
+		t.Fatal(err)
+	}
+	// Copy everything below the root of a later state, which leaves the record of the first root in place.
+	second := stateCopier{t: tr, from: l.stateAt(t, 45)}
+	enc, err := second.from.NodeAt(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	root, err := merkle.ReadNode(enc, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, child := range root.Children {
+		if _, err := second.subtree(root.Below(nil, child), child.Hash); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := tr.Finish(block.Final{Block: l.blocks[40]}); !errors.Is(err, errIncomplete) {
+		t.Errorf("Finish returned %v, want %v", err, errIncomplete)
+	}
+	tr.Close()
+	if _, err := l.installAt(t, s, 40, 7, nil); err != nil {
+		t.Fatal(err)
+	}
+	l.checkInstalledAt(t, s, 40, 7)
+	audit(t, fs, s)
+}
+
 // Add must reject every node except the expected one.
 func TestSubtreeRefusesWrongNodes(t *testing.T) {
 	l := newLedger(t, 10)
@@ -342,7 +383,7 @@ func TestSubtreeRefusesWrongNodes(t *testing.T) {
 	}
 	defer tr.Close()
 	m := l.stateAt(t, 10)
-	p := tr.Subtree(nil, m.Root(), false)
+	p := tr.Subtree(nil, m.Root())
 	rng := rand.New(rand.NewPCG(1, 1))
 	for {
 		pos, _, ok := p.NextNeeded()

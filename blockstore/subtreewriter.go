@@ -13,7 +13,7 @@ type SubtreeWriter struct {
 	t       *SnapshotWriter
 	pos     []byte
 	hash    merkle.Hash
-	topOnly bool
+	nested  bool // see [subtreeRecord]
 	idRange uint64
 	next    merkle.NodeID  // next node id to assign; 0 until the first node is written
 	pending []wantedNode   // stack of nodes still to be added, with the next node on top
@@ -78,6 +78,7 @@ func (p *SubtreeWriter) Link(id merkle.NodeID) error {
 	_, _, ok := p.NextNeeded()
 	invariant(ok && id > 0, "link to node %d at a position where no node is expected", id)
 	p.pending = p.pending[:len(p.pending)-1]
+	p.nested = p.nested || id >= p.t.base
 	p.addChildID(id)
 	return p.writeCompleteNodes()
 }
@@ -145,7 +146,7 @@ func (p *SubtreeWriter) Commit() (merkle.NodeID, error) {
 	if ok {
 		p.w.clear = append(p.w.clear, p.t.rangeBounds(old.idRange))
 	}
-	r := subtreeRecord{hash: p.hash, idRange: p.idRange, id: p.root, topOnly: p.topOnly}
+	r := subtreeRecord{hash: p.hash, idRange: p.idRange, id: p.root, nested: p.nested}
 	p.w.set = append(p.w.set, keyValue{subtreeKey(p.pos), r.encode()})
 	if err := p.t.write(p.w, p.size); err != nil {
 		return 0, fmt.Errorf("record subtree: %w", err)

@@ -84,7 +84,7 @@ func (s *scheduler) fetchDiff(a *attempt) error {
 			return storeError(err)
 		}
 	}
-	a.part = s.t.Subtree(task.pos, task.hash, false)
+	a.part = s.t.Subtree(task.pos, task.hash)
 	for {
 		pos, _, more := a.part.NextNeeded()
 		if !more {

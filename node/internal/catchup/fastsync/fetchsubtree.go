@@ -111,7 +111,7 @@ func (s *scheduler) fetchSubtree(a *attempt) error {
 	task := a.task
 	for {
 		if a.part == nil {
-			a.part = s.t.Subtree(task.pos, task.hash, false)
+			a.part = s.t.Subtree(task.pos, task.hash)
 		}
 		want, _, more := a.part.NextNeeded()
 		if !more {
@@ -216,7 +216,7 @@ func (s *scheduler) storeFromResponse(st *nodeStream, task *subtreeTask) error {
 			return s.splitTruncated(st, task, &node)
 		}
 	}
-	part := s.t.Subtree(task.pos, task.hash, false)
+	part := s.t.Subtree(task.pos, task.hash)
 	complete, err := st.feed(part)
 	if !complete {
 		task.part = part

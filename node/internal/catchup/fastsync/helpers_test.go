@@ -226,6 +226,20 @@ func (w *chainFixture) mustSync(c *Client, s *blockstore.Store) block.Final {
 	return f
 }
 
+// downloadWithoutInstall leaves the latest state in the store, like a node that is killed just before the install.
+func (w *chainFixture) downloadWithoutInstall(c *Client, s *blockstore.Store) {
+	w.tb.Helper()
+	o, err := c.LatestOffer(w.tb.Context())
+	if err != nil {
+		w.tb.Fatal(err)
+	}
+	writer, _, err := c.Transfer(w.tb.Context(), s, o)
+	if err != nil {
+		w.tb.Fatal(err)
+	}
+	writer.Close()
+}
+
 // checkStore verifies that a store has exactly the state of a block.
 func (w *chainFixture) checkStore(fs vfs.FS, s *blockstore.Store, b *block.Block) {
 	w.tb.Helper()

@@ -184,7 +184,7 @@ func (s *scheduler) onSubtreeStored(task *subtreeTask, id merkle.NodeID, linked 
 		if !s.markChildStored(up, i, id) {
 			return nil
 		}
-		part := s.t.Subtree(up.pos, up.hash, true)
+		part := s.t.Subtree(up.pos, up.hash)
 		if err := part.Add(up.enc); err != nil {
 			return storeError(err)
 		}

@@ -319,21 +319,42 @@ func TestTransferContinuesWithASmallerState(t *testing.T) {
 	fs := vfs.NewMem()
 	s := w.newStore(fs)
 	c := w.smallClient(w.config(w.peer("a", w.smallServer(0))))
-	o, err := c.LatestOffer(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	writer, _, err := c.Transfer(t.Context(), s, o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	writer.Close() // without an install
+	w.downloadWithoutInstall(c, s)
 	for i := range all {
 		all[i].Delete = true
 	}
 	b := w.add(all[1:], 0)
 	w.mustSync(c, s)
 	w.checkStore(fs, s, b)
+}
+
+// TestTransferContinuesWithADifference resumes interrupted transfers with newer states on a store that already has a
+// state. Each diff then links to subtrees of the earlier transfers as well as to the checkpoint, and the install must
+// keep all of them.
+func TestTransferContinuesWithADifference(t *testing.T) {
+	// Each case lists how many accounts change before each transfer. Only the first and last transfers are installed.
+	for name, rounds := range map[string][]int{
+		"after whole subtrees": {1, 2000, 0},
+		"after a large diff":   {2000, 60, 1},
+		"after several diffs":  {2000, 60, 5, 30, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newChainFixture(t, 1)
+			fs := vfs.NewMem()
+			s := w.newStore(fs)
+			c := w.smallClient(w.config(w.peer("a", w.smallServer(0))))
+			for round, changed := range rounds {
+				counter := merkle.Change{Key: []byte("round"), Value: []byte{byte(round)}}
+				w.add(append(accounts(changed, 1, uint64(round)), counter), 0)
+				if round == 0 || round == len(rounds)-1 {
+					w.mustSync(c, s)
+				} else {
+					w.downloadWithoutInstall(c, s)
+				}
+			}
+			w.checkStore(fs, s, w.tip())
+		})
+	}
 }
 
 // TestTransferOnABadDisk verifies that a local disk error aborts the transfer and is not blamed on a peer.
