@@ -157,6 +157,18 @@ func (m *machine) checkEvents(store *blockstore.Store) {
 	}
 }
 
+// checkState checks that the latest checkpoint has all of its state nodes, and that the store has leaked none. The node
+// itself would notice a missing one only if it happened to read it.
+func (m *machine) checkState(store *blockstore.Store) {
+	checkpoint, ok := store.Checkpoint()
+	if !ok {
+		return
+	}
+	if err := store.ScanState(checkpoint, func(int) error { return nil }); err != nil {
+		m.c.reportProblem("%s stores a corrupt state at height %d: %v", m.id, checkpoint.Height, err)
+	}
+}
+
 // retainFrom returns a height from which all blocks are within the retention period. It does not ask the node, so that
 // a mistake in the node's own calculation is detected too.
 func (b *blockChecker) retainFrom() block.Height {
