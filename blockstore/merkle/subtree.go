@@ -209,12 +209,3 @@ func Check(store NodeStore, hash Hash, id NodeID, depth int) error {
 		return nil
 	})
 }
-
-// ReadStored is like [ReadNode], but takes a node in its stored form, which includes the child ids.
-func ReadStored(rec []byte, id NodeID, depth int) (NodeHeader, error) {
-	_, hashed, err := decodeStored(rec, id)
-	if err != nil {
-		return NodeHeader{}, fmt.Errorf("read state node %d: %w", id, err)
-	}
-	return ReadNode(rec[:hashed], depth)
-}
