@@ -330,19 +330,22 @@ func TestTransferContinuesWithASmallerState(t *testing.T) {
 
 // TestTransferContinuesWithADifference resumes interrupted transfers with newer states on a store that already has a
 // state. Each diff then links to subtrees of the earlier transfers as well as to the checkpoint, and the install must
-// keep all of them.
+// keep exactly the subtrees that the state uses.
 func TestTransferContinuesWithADifference(t *testing.T) {
 	// Each case lists how many accounts change before each transfer. Only the first and last transfers are installed.
 	for name, rounds := range map[string][]int{
 		"after whole subtrees": {1, 2000, 0},
 		"after a large diff":   {2000, 60, 1},
 		"after several diffs":  {2000, 60, 5, 30, 1},
+		"with whole subtrees":  {2000, 2000, 2000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newChainFixture(t, 1)
 			fs := vfs.NewMem()
 			s := w.newStore(fs)
 			c := w.smallClient(w.config(w.peer("a", w.smallServer(0))))
+			// A whole subtree brings a second copy of this entry, which the install must delete.
+			w.add([]merkle.Change{{Key: []byte("Unchanged"), Value: make([]byte, 200)}})
 			for round, changed := range rounds {
 				counter := merkle.Change{Key: []byte("round"), Value: []byte{byte(round)}}
 				w.add(append(accounts(changed, 1, uint64(round)), counter), 0)
