@@ -390,7 +390,7 @@ func TestFaultInCheckpoint(t *testing.T) {
 	l, step := newLedger(t, 15), min(crashStep(t), 23)
 	failed := 0
 	for k := int64(1); ; k += step {
-		d := newFaultyDisk(k, k%2 == 0)
+		d := newFaultyDisk(vfs.NewCrashableMem(), k, k%2 == 0)
 		o := testOptions(d.fs)
 		o.Fatal = func(error) {}
 		s, err := Open(o)

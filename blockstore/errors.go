@@ -29,6 +29,8 @@ var (
 	ErrNoRoom = errors.New("not enough disk space")
 	// ErrFormat means that the data directory has a format that this binary does not support.
 	ErrFormat = errors.New("unsupported data directory format")
+	// ErrOldFormat means that the data directory has an earlier format, from which [Convert] can convert it.
+	ErrOldFormat = errors.New("the data directory must be converted")
 	// ErrClosed is returned for batches that are enqueued after Close.
 	ErrClosed = errors.New("store is closed")
 )

@@ -23,8 +23,8 @@ type faultyDisk struct {
 	after atomic.Int64 // number of operations after the failure
 }
 
-func newFaultyDisk(k int64, stays bool) *faultyDisk {
-	d := &faultyDisk{mem: vfs.NewCrashableMem()}
+func newFaultyDisk(mem *vfs.MemFS, k int64, stays bool) *faultyDisk {
+	d := &faultyDisk{mem: mem}
 	d.fs = errorfs.Wrap(d.mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if !changesDisk(op) {
 			return nil
@@ -48,7 +48,7 @@ func TestFault(t *testing.T) {
 	for _, stays := range []bool{false, true} {
 		inOpen, inRun := 0, 0
 		for k := int64(1); ; k += step {
-			d := newFaultyDisk(k, stays)
+			d := newFaultyDisk(vfs.NewCrashableMem(), k, stays)
 			fatal := make(chan error, 10)
 			o := testOptions(d.fs)
 			o.Fatal = func(err error) { fatal <- err }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -19,8 +20,14 @@ const formatVersion = 9
 // anything else, so that an older binary never modifies a newer directory.
 const formatName = "format"
 
-// checkFormatFile reports whether dir has a format file, and returns an error if that file names another format.
-func checkFormatFile(fs vfs.FS, dir string) (found bool, err error) {
+// HasOldFormat reports whether the format file of dir shows that [Convert] has work to do. A node may be using dir.
+func HasOldFormat(dir string) bool {
+	_, err := checkFormatFile(Disk(), dir, checkFormatVersion)
+	return errors.Is(err, ErrOldFormat)
+}
+
+// checkFormatFile reports whether dir has a format file, and returns the error of check for the format in that file.
+func checkFormatFile(fs vfs.FS, dir string, check func(format uint64) error) (found bool, err error) {
 	text, err := ReadFile(fs, fs.PathJoin(dir, formatName))
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
@@ -33,24 +40,43 @@ func checkFormatFile(fs vfs.FS, dir string) (found bool, err error) {
 		return true, corrupt("read format", 0, "file %s contains %.20q, want a number such as %d", formatName, text,
 			formatVersion)
 	}
-	return true, checkFormatVersion(format)
+	return true, check(format)
 }
 
-// prepareFormat checks the format file of a locked directory, and creates the file if it is missing.
-func prepareFormat(fs vfs.FS, dir string) error {
-	if found, err := checkFormatFile(fs, dir); found || err != nil {
-		return err
-	}
-	if err := ReplaceFile(fs, fs.PathJoin(dir, formatName), fmt.Sprintln(formatVersion)); err != nil {
+func writeFormatFile(fs vfs.FS, dir string, format uint64) error {
+	if err := ReplaceFile(fs, fs.PathJoin(dir, formatName), fmt.Sprintln(format)); err != nil {
 		return fmt.Errorf("write format: %w", err)
 	}
 	return nil
 }
 
-func checkFormatVersion(format uint64) error {
-	if format != formatVersion {
-		return fmt.Errorf("%w: it has format %d, but this binary supports only format %d: use the release that wrote "+
-			"the directory", ErrFormat, format, formatVersion)
+// readStoredFormat returns the format version inside the database, which also protects a directory that has lost its
+// format file.
+func readStoredFormat(db pebble.Reader) (uint64, error) {
+	format, err := read(db, "load format", []byte(metaFormat), decodeUint64)
+	if errors.Is(err, ErrNotFound) {
+		return 0, corrupt("load format", 0, "not a block store: %w", err)
 	}
-	return nil
+	return format, err
+}
+
+// checkFormat returns an error unless the database has the current format.
+func checkFormat(db pebble.Reader) error {
+	format, err := readStoredFormat(db)
+	if err != nil {
+		return err
+	}
+	return checkFormatVersion(format)
+}
+
+// checkFormatVersion returns [ErrOldFormat] or [ErrFormat] unless format is the current format.
+func checkFormatVersion(format uint64) error {
+	if err := checkConvertible(format); err != nil || format == formatVersion {
+		return err
+	}
+	problem := fmt.Sprintf("it has format %d, but this binary uses format %d", format, formatVersion)
+	if format > convertingOffset {
+		problem = "its conversion has not finished"
+	}
+	return fmt.Errorf("%w: %s: start its node, or run `block convert` on it", ErrOldFormat, problem)
 }

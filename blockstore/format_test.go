@@ -12,10 +12,13 @@ import (
 func TestUnsupportedFormatIsNotTouched(t *testing.T) {
 	fs, _ := goodDir(t)
 	for text, want := range map[string]string{
-		"10\n": "it has format 10, but this binary supports only format 9: use the release that wrote",
-		"8\n":  "it has format 8, but this binary supports only format 9: use the release that wrote",
-		"x\n":  `file format contains "x\n", want a number such as 9`,
-		"":     `file format contains ""`,
+		"10\n":   "it has format 10, but this binary supports only formats 7 to 9: use the release that wrote",
+		"1010\n": "it has format 10, but this binary supports only formats 7 to 9: use the release that wrote",
+		"6\n":    "it has format 6, but this binary supports only formats 7 to 9: use the release that wrote",
+		"7\n":    "it has format 7, but this binary uses format 9: start its node, or run `block convert` on it",
+		"1009\n": "its conversion has not finished: start its node, or run `block convert` on it",
+		"x\n":    `file format contains "x\n", want a number such as 9`,
+		"":       `file format contains ""`,
 	} {
 		writeFile(t, fs, formatName, []byte(text))
 		changes := 0

@@ -3,6 +3,8 @@ package blockstore
 import (
 	"errors"
 	"io"
+	"os"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -54,3 +56,34 @@ func SyncDir(fs FS, dir string) error {
 	}
 	return errors.Join(f.Sync(), f.Close())
 }
+
+// keepOwner returns fs. If this process runs as root, the files that the result creates get the owner of dir, so that
+// the node's user can open them even if the process is killed.
+func keepOwner(fs FS, dir string) FS {
+	if fs != Disk() || os.Geteuid() != 0 {
+		return fs
+	}
+	var owner syscall.Stat_t
+	if err := syscall.Stat(dir, &owner); err != nil {
+		return fs // opening the directory reports the error
+	}
+	return ownerFS{FS: fs, uid: int(owner.Uid), gid: int(owner.Gid)}
+}
+
+type ownerFS struct {
+	vfs.FS
+	uid, gid int
+}
+
+func (f ownerFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := f.FS.Create(name, c)
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Fchown(int(file.Fd()), f.uid, f.gid); err != nil {
+		return nil, errors.Join(&os.PathError{Op: "chown", Path: name, Err: err}, file.Close())
+	}
+	return file, nil
+}
+
+func (f ownerFS) Unwrap() vfs.FS { return f.FS }

@@ -31,6 +31,11 @@ type journalScan struct {
 
 // scanJournal reads the journal of a directory. It does not compare the records with the database.
 func scanJournal(fs vfs.FS, dir string) (*journalScan, error) {
+	return scanJournalWith(fs, dir, decodeJournalRecord)
+}
+
+// scanJournalWith is like [scanJournal], but uses the given decoder for the records.
+func scanJournalWith(fs vfs.FS, dir string, decode func([]byte) (*journalRecord, error)) (*journalScan, error) {
 	f := &journalScan{copies: map[uint64]groupCopy{}}
 	// Disable readahead, so that the file enters the page cache one page at a time. See [createChunkBytes] for why.
 	file, err := fs.Open(fs.PathJoin(dir, journalName), vfs.RandomReadsOption)
@@ -45,7 +50,7 @@ func scanJournal(fs vfs.FS, dir string) (*journalScan, error) {
 	if err := errors.Join(err, file.Close()); err != nil {
 		return nil, fmt.Errorf("read journal: %w", err)
 	}
-	f.collectRecords(all)
+	f.collectRecords(all, decode)
 	return f, nil
 }
 
@@ -104,13 +109,13 @@ type recordKey struct {
 }
 
 // collectRecords searches every page of the file for the start of a record, and merges the copies from the two mirrors.
-func (s *journalScan) collectRecords(all []byte) {
+func (s *journalScan) collectRecords(all []byte, decode func([]byte) (*journalRecord, error)) {
 	found := map[recordKey]*mirroredRecord{}
 	for at := 0; at < len(all); at += pageBytes {
 		if !looksLikeRecord(all[at:]) {
 			continue
 		}
-		r, err := decodeJournalRecord(all[at:])
+		r, err := decode(all[at:])
 		if errors.Is(err, errUnknownVersion) {
 			s.corruption = append(s.corruption, err)
 		}

@@ -54,19 +54,6 @@ func readOptional[T any](db pebble.Reader, op, key string, decode func([]byte) (
 // decodeOpaque is the decoder for records that this package stores without interpreting. It returns b unchanged.
 func decodeOpaque(b []byte) ([]byte, error) { return b, nil }
 
-// checkFormat checks the format version stored inside the database, which also protects a directory that has lost its
-// format file.
-func checkFormat(db pebble.Reader) error {
-	format, err := read(db, "load format", []byte(metaFormat), decodeUint64)
-	if errors.Is(err, ErrNotFound) {
-		return corrupt("load format", 0, "not a block store: %w", err)
-	}
-	if err != nil {
-		return err
-	}
-	return checkFormatVersion(format)
-}
-
 // loadSummary builds a summary from the database's metadata records. The caller must have checked the format version.
 func loadSummary(db pebble.Reader) (*summary, error) {
 	var err error

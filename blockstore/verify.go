@@ -93,7 +93,7 @@ func VerifyDir(
 	} else if err != nil {
 		return rep, err
 	}
-	err = r.checkTables(dir, &rep)
+	err = r.checkTables(dir, &rep, func(int, int) error { return nil })
 	if v.forkedAt > 0 {
 		rep.addProblem(fmt.Errorf("block %d: %w", v.forkedAt, ErrForked))
 	}
@@ -101,15 +101,19 @@ func VerifyDir(
 }
 
 // checkTables verifies the checksums of all Pebble table files. Lookups alone would miss corruption in old values that
-// a repair has since overwritten.
-func (r *Reader) checkTables(dir string, rep *Report) error {
+// a repair has since overwritten. It calls onTable before it reads each table, and stops if that returns an error.
+func (r *Reader) checkTables(dir string, rep *Report, onTable func(done, total int) error) error {
 	levels, err := r.files.SSTables()
 	if err != nil {
 		return err
 	}
 	opts := pebbleOptions(r.fs, nil, zerolog.Nop(), func(error) {})
 	opts.EnsureDefaults()
-	for _, table := range slices.Concat(levels...) {
+	tables := slices.Concat(levels...)
+	for i, table := range tables {
+		if err := onTable(i, len(tables)); err != nil {
+			return err
+		}
 		name := tableName(table)
 		if err := checkTable(opts, r.fs.PathJoin(dir, name)); err != nil {
 			rep.addProblem(&CorruptionError{Op: OpCheckFiles, Err: fmt.Errorf("table file %s: %w", name, err)})

@@ -1,0 +1,85 @@
+package blockstore
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+
+	"github.com/baton-ha/baton/blockstore/block"
+)
+
+// oldestFormat is the oldest format that [Convert] accepts. The chains of earlier formats have other state roots.
+const oldestFormat = 7
+
+// formatStep converts the records of a database from one format to the next.
+type formatStep struct {
+	// prefixes selects the keys of the records that change. It is sorted.
+	prefixes []string
+	// convert returns the replacement of such a record, or a nil key to drop the record. A changed key must not have
+	// one of the prefixes. The result may alias c and the arguments. A malformed record must stay malformed, so that
+	// the node finds and repairs it later.
+	convert func(c *recordCodec, key, value []byte) (newKey, newValue []byte)
+}
+
+// formatSteps contains a step for each format from [oldestFormat] on, except for the current format.
+var formatSteps = [formatVersion - oldestFormat]formatStep{
+	// Format 7 stored the last term in which the node had refused a block. Nothing is committed on account of a
+	// refusal, so the node may forget it.
+	7 - oldestFormat: {
+		prefixes: []string{"mnacked"},
+		convert:  func(*recordCodec, []byte, []byte) (_, _ []byte) { return nil, nil },
+	},
+	8 - oldestFormat: {prefixes: []string{"b", "c", "e", "p", "w"}, convert: convertFromFormat8},
+}
+
+// convertFromFormat8 turns blocks, events and write sets into the records of compress.go, and moves the terms of commit
+// certificates from the prefix c.
+func convertFromFormat8(c *recordCodec, key, value []byte) (newKey, newValue []byte) {
+	switch key[0] {
+	case spaceBlock:
+		if len(value) < block.HashBytes {
+			return key, value
+		}
+		hash, encoded := value[:block.HashBytes], value[block.HashBytes:]
+		headerBytes := 0
+		if header, err := block.PeekHeader(encoded); err == nil {
+			headerBytes = 1 + len(header.Encode()) // a version byte precedes the header
+		}
+		return key, c.encode(hash, encoded, headerBytes, block.MaxBlockBytes)
+	case 'c':
+		return append([]byte{spaceCTerm}, key[1:]...), value
+	case spaceSubtree:
+		// These records do not say reliably which subtrees link to others, and an install that trusted them could
+		// delete part of its state. The download starts again, and deletes the nodes that have no record.
+		return nil, nil
+	default:
+		return key, c.encode(nil, value, 0, maxResultBytes)
+	}
+}
+
+// decodeOldJournalRecord is like [decodeJournalRecord], but also accepts version 2, which format 7 used. Its header has
+// one more field after the chain position: the term of the last refusal.
+func decodeOldJournalRecord(b []byte) (*journalRecord, error) {
+	const (
+		versionAt    = len(recordMagic)
+		refusalAt    = recordHeaderBytes - 3*4 // followed by the number of groups, their size, and the election's size
+		refusalBytes = 8
+		headerBytes  = recordHeaderBytes + refusalBytes
+	)
+	if len(b) < headerBytes || binary.BigEndian.Uint32(b[versionAt:]) != 2 {
+		return decodeJournalRecord(b)
+	}
+	groups := uint64(binary.BigEndian.Uint32(b[headerBytes-8:]))
+	end := uint64(headerBytes) + uint64(binary.BigEndian.Uint32(b[headerBytes-4:]))
+	if end+checksumBytes > uint64(len(b)) {
+		return nil, errMalformedJournalRecord
+	}
+	if sum := sha256.Sum256(b[:end]); !bytes.HasPrefix(b[end:], sum[:checksumBytes]) {
+		return nil, errMalformedJournalRecord
+	}
+	head := slices.Concat(b[:refusalAt], b[refusalAt+refusalBytes:end])
+	binary.BigEndian.PutUint32(head[versionAt:], recordVersion)
+	sum, rest := sha256.Sum256(head), b[end+checksumBytes:]
+	return decodeJournalRecord(slices.Concat(head, sum[:checksumBytes], rest[:min(groups, uint64(len(rest)))]))
+}
