@@ -18,9 +18,9 @@ func AddCommands(root *cobra.Command, p *cmdutil.Program) {
 	cmdutil.AddToGroup(root, cmdutil.GroupGettingStarted, newBootstrapCmd(p))
 	cmdutil.AddToGroup(root, cmdutil.GroupAdministration,
 		newBackupCmd(p),
-		cmdutil.Group("block", "Show, verify, export and import blocks",
+		cmdutil.Group("block", "Show, verify, export, import and convert blocks",
 			newBlockShowCmd(p), newBlockVerifyCmd(p), newBlockExportCmd(p), newBlockImportCmd(p),
-			newBlockAcceptLossCmd(p)),
+			newBlockAcceptLossCmd(p), newBlockConvertCmd(p)),
 	)
 	cmdutil.AddToGroup(root, cmdutil.GroupDisasterRecovery, newRecoverCmd(p), newRestoreCmd(p))
 }

@@ -176,7 +176,7 @@ func (f PeersFile) Latest(dataDir string, configured []peer.Peer) (StoredPeers, 
 	if err != nil {
 		return s, err
 	}
-	r, err := blockstore.OpenReader(f.Disk, dataDir)
+	r, err := blockstore.OpenPreview(f.Disk, dataDir)
 	if err != nil {
 		return s, nil //nolint:nilerr // the directory is in use, empty or damaged
 	}

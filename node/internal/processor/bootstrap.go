@@ -69,7 +69,7 @@ func (c *Config) PermitBootstrap() error {
 
 // HasChain reports whether the data directory of a stopped node contains a block or a cluster configuration.
 func (c *Config) HasChain() bool {
-	r, err := blockstore.OpenReader(c.disk(), c.DataDir)
+	r, err := blockstore.OpenPreview(c.disk(), c.DataDir)
 	if err != nil {
 		return false
 	}

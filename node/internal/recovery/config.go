@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
 	"time"
@@ -12,6 +13,8 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/pkg/progress"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
@@ -32,9 +35,17 @@ type Config struct {
 	Logger      zerolog.Logger
 }
 
-func (c *Config) openStore() (*blockstore.Store, error) {
-	return blockstore.Open(blockstore.Options{
+// openStore opens the data directory. It converts a directory in an earlier format, if this binary can load its chain.
+func (c *Config) openStore(ctx context.Context) (*blockstore.Store, error) {
+	return blockstore.OpenOrConvert(ctx, blockstore.Options{
 		Dir: c.DataDir, FS: c.Disk, Logger: c.Logger, CacheBytes: int64(c.Limits.StoreCacheBytes),
+	}, blockstore.Conversion{
+		Check: func(r *blockstore.Reader) error {
+			return execution.CheckRestore(ctx, execution.Config{
+				Keys: c.Keys, Executor: c.Executor, Sections: c.Sections,
+			}, r)
+		},
+		Progress: func(text string) { progress.Reportf(ctx, "%s", text) },
 	})
 }
 

@@ -136,7 +136,7 @@ type StoppedDir string
 
 // GenesisFrom implements [statemachine.GenesisStore].
 func (d StoppedDir) GenesisFrom(source [32]byte) (*block.Block, error) {
-	r, err := blockstore.OpenReader(nil, string(d))
+	r, err := blockstore.OpenPreview(nil, string(d))
 	if err != nil {
 		return nil, nil //nolint:nilerr // the commands that need the directory report this
 	}

@@ -87,7 +87,7 @@ type storedChain struct {
 }
 
 func readStoredChain(ctx context.Context, dataDir string, source [32]byte) (c storedChain) {
-	r, err := blockstore.OpenReader(nil, dataDir)
+	r, err := blockstore.OpenPreview(nil, dataDir)
 	if errors.Is(err, blockstore.ErrInUse) {
 		s, _ := admin.Status(ctx, dataDir) // on error, the height and genesis hash stay unknown
 		return storedChain{running: true, height: s.Height, genesis: s.Genesis}

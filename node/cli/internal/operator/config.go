@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/cli/internal/host"
@@ -60,6 +61,10 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 		return nil, fmt.Errorf("%s conflicts with the running cluster: %w", n.ConfigFile, err)
 	}
 	outdated := n.Binary.OutdatedPeers(n.ConfigFile)
+	if dir := files.Config.Paths().DataDir; blockstore.HasOldFormat(dir) {
+		outdated = append(outdated, fmt.Sprintf("%s has an earlier format: the next start or `%s block convert` "+
+			"converts it, after which the earlier release cannot open it", dir, n.Binary.Program.Name))
+	}
 	return &ConfigReport{
 		OK: true, ChainID: files.Genesis.ChainID, Config: files.Config, Comparison: others,
 		Warnings: append(n.Binary.configWarnings(files), slices.Concat(genesisWarnings, outdated)...),

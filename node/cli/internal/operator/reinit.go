@@ -111,7 +111,7 @@ type localHistory struct {
 // members may have an outdated report from this node, or none at all.
 func readLocalHistory(cfg *config.Config) localHistory {
 	local := localHistory{id: cfg.ID}
-	r, err := blockstore.OpenReader(nil, cfg.Paths().DataDir)
+	r, err := blockstore.OpenPreview(nil, cfg.Paths().DataDir)
 	if err == nil {
 		defer r.Close() //nolint:errcheck // only read from
 		local.height, local.tip = r.Committed().Height, r.Committed().Hash

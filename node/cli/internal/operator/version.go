@@ -15,16 +15,20 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 )
 
-// checkCompatible returns an error if this binary cannot read the format of the node's data directory, or lacks the
-// application version that its chain runs. An observer may lack that version: it is a node without a vote whose binary
-// contains only versions that the chain has not reached yet (PROTOCOL U4).
+// errOldNodeRuns stops a rolling upgrade across a change of format, which could not be rolled back.
+var errOldNodeRuns = errors.New("the running node has an earlier data format, and cannot run beside this release: " +
+	"stop all nodes before you upgrade (see reference/compatibility.md#converting-a-data-directory)")
+
+// checkCompatible returns an error if this binary cannot take over the node's data directory, or lacks the application
+// version that its chain runs. An observer may lack that version: it is a node without a vote whose binary contains
+// only versions that the chain has not reached yet (PROTOCOL U4).
 func (b *Binary) checkCompatible(ctx context.Context, files *config.Node) error {
 	ex, err := statemachine.New(files.Genesis, b.Apps...)
 	if err != nil {
 		return err
 	}
 	versions, voter, err := readChainVersions(ctx, files.Config.Paths().DataDir)
-	if errors.Is(err, blockstore.ErrFormat) {
+	if errors.Is(err, blockstore.ErrFormat) || errors.Is(err, errOldNodeRuns) {
 		return err
 	}
 	if len(versions) == 0 {
@@ -42,8 +46,11 @@ func (b *Binary) checkCompatible(ctx context.Context, files *config.Node) error 
 // readChainVersions returns the application versions that the chain in dataDir has run, oldest first, and whether its
 // node is a voter. The node may be running or stopped. There are no versions if the node has no state yet.
 func readChainVersions(ctx context.Context, dataDir string) (versions []string, voter bool, _ error) {
-	r, err := blockstore.OpenReader(nil, dataDir)
+	r, err := blockstore.OpenPreview(nil, dataDir)
 	if errors.Is(err, blockstore.ErrInUse) {
+		if blockstore.HasOldFormat(dataDir) {
+			return nil, false, errOldNodeRuns
+		}
 		s, err := admin.Status(ctx, dataDir)
 		if err != nil {
 			return nil, false, err
