@@ -240,20 +240,14 @@ func TestLayers(t *testing.T) {
 	}
 }
 
-func TestRaftifyKeysNameTheirEquivalents(t *testing.T) {
-	const value = "a secret"
-	valid, cfg := validJSON(t), DefaultConfig()
-	for _, name := range []string{
-		"id", "max_nodes", "expect", "encrypt", "performance", "log_level", "bind_addr", "bind_port", "peer_list",
-	} {
-		key := "raftify." + name
-		_, errFile := baton.Parse(edited(t, valid, key, value), "/x")
-		_, errGet := cfg.Get(key)
-		for where, err := range map[string]error{"file": errFile, "get": errGet, "set": cfg.Set(key, value)} {
-			if !errors.Is(err, ErrUnknownKey) || !strings.Contains(err.Error(), key+": unknown key: ") ||
-				strings.Contains(err.Error(), value) {
-				t.Errorf("%s (%s): %v", key, where, err)
-			}
+func TestUnknownKeyIsRefused(t *testing.T) {
+	const key, value = "api.lisen", "a secret"
+	cfg := DefaultConfig()
+	_, errGet := cfg.Get(key)
+	for method, err := range map[string]error{"Get": errGet, "Set": cfg.Set(key, value)} {
+		if !errors.Is(err, ErrUnknownKey) || !strings.Contains(err.Error(), key) ||
+			strings.Contains(err.Error(), value) {
+			t.Errorf("%s: got %v, want an unknown key error that names %s but not its value", method, err, key)
 		}
 	}
 }

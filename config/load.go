@@ -2,7 +2,6 @@ package config
 
 import (
 	"bytes"
-	"cmp"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -124,7 +123,7 @@ func decode(data []byte) (*Config, error) {
 
 // newViper checks the keys and types in the content of a config file, and layers that content over the defaults.
 func newViper(data []byte) (*viper.Viper, error) {
-	if err := cmp.Or(settings.CheckRaftifyKeys(data), strictjson.Check(data, reflect.TypeFor[Config]())); err != nil {
+	if err := strictjson.Check(data, reflect.TypeFor[Config]()); err != nil {
 		return nil, err
 	}
 	var file map[string]any

@@ -122,9 +122,6 @@ func parseConfig(data []byte, path string) (*config, error) {
 
 // decodeConfig decodes the contents of a config file, without validating its values or resolving its paths.
 func decodeConfig(data []byte) (*config, error) {
-	if err := settings.CheckRaftifyKeys(data); err != nil {
-		return nil, err
-	}
 	c := &config{text: data, Election: defaultElection()}
 	return c, strictjson.Decode(data, c)
 }

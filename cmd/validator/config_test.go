@@ -201,8 +201,6 @@ func TestConfig(t *testing.T) {
 		{`"expect": 3`, `"max_voters": 2`, "election.max_voters is 2"},
 		{`"metrics"`, `"election": {"heartbeat": "1s"}, "metrics"`, "election.heartbeat: unknown key"},
 		{`"metrics"`, `"listen": "7000", "metrics"`, `listen is "7000"`},
-		{`"metrics"`, `"raftify": {"performance": 2}, "metrics"`, "use election.timeout"},
-		{`"metrics"`, `"raftify": {"log_level": "INFO"}, "metrics"`, "delete it"},
 		{`"metrics"`, `"peer_keys": {}, "metrics"`, "peer_keys: unknown key"},
 		{`"data_dir": "/var/lib/baton-validator"`, `"data_dir": ""`, "data_dir is missing"},
 		{`tcp://127.0.0.1:26659`, `127.0.0.1:26659`, "priv_validator_laddr"},
