@@ -313,11 +313,11 @@ func TestImportRefusesForgeries(t *testing.T) {
 		}
 		return buf.Bytes()
 	}
-	zero, err := src.HashAt(0)
+	zero, err := src.Block(0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	head := Header{ChainID: "test", Genesis: zero, From: 1, To: 9}
+	head := Header{ChainID: "test", Genesis: zero.Hash(), Zero: zero, From: 1, To: 9}
 	same := func(_ block.Height, b *block.Block, _ *block.Signature) *block.Block { return b }
 	at5 := func(change func(h *block.Header), sign ed25519.PrivateKey) func(block.Height, *block.Block,
 		*block.Signature) *block.Block {
@@ -332,8 +332,11 @@ func TestImportRefusesForgeries(t *testing.T) {
 			return b
 		}
 	}
+	otherZero := zero.Header
+	otherZero.StateRoot[0] ^= 1
 	otherGenesis := head
-	otherGenesis.Genesis[0] ^= 1
+	otherGenesis.Zero = block.New(otherZero, nil)
+	otherGenesis.Genesis = otherGenesis.Zero.Hash()
 	later := head
 	later.From = 3
 	for name, bad := range map[string][]byte{

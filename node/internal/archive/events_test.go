@@ -60,7 +60,9 @@ func TestLargestBlockPrecedesState(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := &writer{w: &file, enc: enc}
-	if err := errors.Join(w.writeHeader(Header{From: 1, To: 1, State: true}), w.writeBlock(b, block.Signature{}),
+	zero := storetest.Chain(0)[0]
+	head := Header{Genesis: zero.Hash(), Zero: zero, From: 1, To: 1, State: true}
+	if err := errors.Join(w.writeHeader(head), w.writeBlock(b, block.Signature{}),
 		w.writeEvents(events), w.finish()); err != nil {
 		t.Fatal(err)
 	}
@@ -74,19 +76,11 @@ func TestLargestBlockPrecedesState(t *testing.T) {
 	}
 }
 
-func TestOldArchiveIsRefused(t *testing.T) {
+func TestUnknownMagicIsRefused(t *testing.T) {
 	current := export(t, source(t, 3), Range{})
-	for start, want := range map[string]error{
-		"baton/archive/1\n": ErrOldFormat,
-		"baton/archive/2\n": ErrOldFormat,
-		"baton/archive/9\n": errFormat,
-		"baton/archive/10":  errFormat,
-		"baton/another/1\n": errFormat,
-	} {
-		file := bytes.Replace(current, []byte(magic), []byte(start), 1)
-		if _, err := importAll(t, vfs.NewMem(), file); !errors.Is(err, want) {
-			t.Errorf("%q: got %v, want %v", start, err, want)
-		}
+	for _, start := range []string{"baton/archive/2\n", "baton/archive/9\n", "baton/archive/10", "baton/another/1\n"} {
+		_, err := importAll(t, vfs.NewMem(), bytes.Replace(current, []byte(magic), []byte(start), 1))
+		wantError(t, start, err, "unknown file type or format version")
 	}
 }
 

@@ -235,6 +235,9 @@ func TestHeaderChecksBlockZero(t *testing.T) {
 		_, err := decodeHeader((&Header{Genesis: hash, Zero: zero, From: 1, To: 1}).encode())
 		wantError(t, hash.String(), err, want)
 	}
+	encoded := (&Header{Genesis: zero.Hash(), Zero: zero, From: 1, To: 1}).encode()
+	_, err := decodeHeader(bytes.TrimSuffix(encoded, zero.Encode()))
+	wantError(t, "header without block 0", err, "invalid block 0")
 }
 
 func TestSignedForkIsNotAParent(t *testing.T) {

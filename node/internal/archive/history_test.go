@@ -117,14 +117,12 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-func TestHistoryInOldFormat(t *testing.T) {
+func TestHistoryInUnknownFormat(t *testing.T) {
 	r := bufio.NewReader(strings.NewReader("baton/history/2\n"))
 	if !IsHistory(r) {
 		t.Error("the file is not recognized as a history file")
 	}
-	if err := ReadHistory(r, nil); !errors.Is(err, ErrOldFormat) {
-		t.Errorf("got %v, want %v", err, ErrOldFormat)
-	}
+	wantError(t, "history", ReadHistory(r, nil), "unknown file type or format version")
 }
 
 func TestHistoryWithForgedEvents(t *testing.T) {
@@ -214,7 +212,7 @@ func FuzzHistory(f *testing.F) {
 	finals := finalsWithEvents(3)
 	f.Add(writeAll(f, finals[3], finals[2], finals[1]))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if _, err := readAll(data); err != nil && !errors.Is(err, errFormat) && !errors.Is(err, ErrOldFormat) {
+		if _, err := readAll(data); err != nil && !errors.Is(err, errFormat) {
 			t.Fatal(err)
 		}
 	})
