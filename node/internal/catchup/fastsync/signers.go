@@ -2,7 +2,6 @@ package fastsync
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net/http"
 	"time"
@@ -53,9 +52,6 @@ func (c *Client) signers(genesis block.Hash) block.Signers {
 // they are invalid or conflict with the known rotations.
 func (c *Client) fetchKeys(ctx context.Context, s *source, genesis block.Hash) error {
 	a, err := s.request(ctx, pathKeys, nil, "", block.MaxRotations*block.MaxRotationBytes)
-	if errors.Is(err, errNotFound) {
-		return nil // the peer runs an older binary that does not support key rotation
-	}
 	if err != nil {
 		return err
 	}
