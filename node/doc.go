@@ -9,6 +9,6 @@
 //	node/client   the HTTP API client, including the node/api and blockstore/block types in its signatures
 //	node/modules  optional features, which a binary adds with one import each
 //
-// reference/compatibility.md lists the names that are stable across 0.1.x releases. The node itself is implemented in
-// node/internal, and internals/architecture.md describes its design.
+// reference/compatibility.md lists the stable names. The node itself is implemented in node/internal, and
+// internals/architecture.md describes its design.
 package node

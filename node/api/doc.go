@@ -8,6 +8,6 @@
 // A block's JSON contains everything that its hash covers, so [Block.Verify] can check it offline against the genesis
 // hash and the processor's public key.
 //
-// Releases in the 0.1.x series remain compatible for the Go types that appear in the signatures of packages client and
-// apptest, and their constants. All other names may change in any release.
+// The Go types that appear in the signatures of packages client and apptest are stable, and so are their constants (see
+// reference/compatibility.md). All other names may change in any release.
 package api

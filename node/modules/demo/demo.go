@@ -4,7 +4,7 @@
 // Including the module also enables the hidden --versions flag, with which `demo --upgrade` runs the application under
 // other version names.
 //
-// To add the module to a binary, import it in the main package. Releases in the 0.1.x series keep this import working:
+// To add the module to a binary, import it in the main package. This import path is stable:
 //
 //	import _ "github.com/baton-ha/baton/node/modules/demo"
 //

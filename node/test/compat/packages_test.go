@@ -17,7 +17,7 @@ import (
 
 const module = "github.com/baton-ha/baton/"
 
-// free matches the names that are excluded from the 0.1 compatibility promise, even though their package or type is
+// free matches the names that are excluded from the compatibility promise, even though their package or type is
 // covered.
 var free = regexp.MustCompile(`^(` + strings.Join([]string{
 	// The bridge.
