@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 	"testing"
 )
 
@@ -103,5 +104,19 @@ func TestEventsMustMatchHeader(t *testing.T) {
 	h.Height++ // a block without events repeats the hash of the latest events
 	if err := h.CheckEvents(e); !errors.Is(err, ErrMalformed) {
 		t.Errorf("an earlier block's events: %v", err)
+	}
+}
+
+func TestEventsMustBeJSON(t *testing.T) {
+	nested := func(levels int) string { return strings.Repeat("[", levels) + strings.Repeat("]", levels) }
+	for fields, valid := range map[string]bool{
+		nested(maxDecoderDepth + 1): true, `{"a":"` + "\xff" + `","a":` + nested(maxDecoderDepth) + "}": true,
+		"": false, "{}{}": false, `{"a":}`: false, nested(maxDecoderDepth - 1)[:maxDecoderDepth]: false,
+	} {
+		e := testEvents()
+		e.List[0].Fields = []byte(fields)
+		if _, err := decodeEvents(e.Height, e.Encode()); (err == nil) != valid {
+			t.Errorf("%.20q: error %v, want valid = %t", fields, err, valid)
+		}
 	}
 }
