@@ -3,7 +3,6 @@ package server
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -142,10 +141,8 @@ func encodedSize(b *block.Block) int {
 
 func (s *Server) encodeBlock(f block.Final) ([]byte, error) {
 	var buf bytes.Buffer
-	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false)
 	h := f.Block.Header.Height
-	if err := enc.Encode(api.NewBlock(f, s.backend.Signers())); err != nil {
+	if err := appendJSONLine(&buf, api.NewBlock(f, s.backend.Signers())); err != nil {
 		return nil, fmt.Errorf("block %d: %w", h, err)
 	}
 	return buf.Bytes(), nil

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"net/http"
@@ -233,12 +235,21 @@ func (rt *router) writeJSON(w http.ResponseWriter, status int, v any) {
 	rt.writeBytes(w, status, rt.encode(v))
 }
 
+// responseOptions add no escapes, which would alter the bytes that a block's events hash covers.
+var responseOptions = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.EscapeForHTML(false),
+	jsontext.EscapeForJS(false))
+
+// appendJSONLine appends the JSON of v and a newline to buf.
+func appendJSONLine(buf *bytes.Buffer, v any) error {
+	err := jsonv2.MarshalWrite(buf, v, responseOptions)
+	buf.WriteByte('\n')
+	return err
+}
+
 // encode returns the JSON of v.
 func (rt *router) encode(v any) *bytes.Buffer {
 	var buf bytes.Buffer
-	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false) // the content type is JSON, so payloads need no HTML escapes
-	if err := enc.Encode(v); err != nil {
+	if err := appendJSONLine(&buf, v); err != nil {
 		rt.log.Error().Err(err).Msg("failed to encode response")
 		panic(http.ErrAbortHandler)
 	}
