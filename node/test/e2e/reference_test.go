@@ -28,8 +28,8 @@ import (
 
 const (
 	repository = "../../.."
-	// The last commit that changed referenceFile is the reference: the older version that this test upgrades from.
-	referenceFile = "node/test/e2e/testdata/reference.txt"
+	// referenceFile ends with the commit of the older version that this test upgrades from.
+	referenceFile = "testdata/reference.txt"
 	patience      = 2 * time.Minute
 )
 
@@ -40,19 +40,17 @@ func git(t *testing.T, args ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// referenceSource returns a directory that contains the source code of the reference commit. If the git history is
-// incomplete, it skips the test, because running the current binary against itself would prove nothing.
+// referenceSource returns a directory that contains the source code of the reference commit. It skips the test if the
+// git history is incomplete.
 func referenceSource(t *testing.T) string {
 	t.Helper()
-	commit, err := git(t, "log", "-1", "--format=%H", "--", referenceFile)
-	if err != nil || commit == "" {
-		t.Skipf("needs the git history of %s (error: %v)", referenceFile, err)
+	text, err := os.ReadFile(referenceFile)
+	if err != nil {
+		t.Fatal(err)
 	}
-	if shallow, _ := git(t, "rev-parse", "--is-shallow-repository"); shallow == "true" {
-		t.Skip("needs the full git history, but this clone is shallow")
-	}
-	if head, _ := git(t, "rev-parse", "HEAD"); head == commit {
-		t.Logf("the reference is the present commit: the program runs beside itself")
+	_, commit, _ := strings.CutLast(strings.TrimSpace(string(text)), "\n")
+	if shallow, err := git(t, "rev-parse", "--is-shallow-repository"); err != nil || shallow == "true" {
+		t.Skipf("needs a clone with the full git history (error: %v)", err)
 	}
 	t.Logf("reference: commit %s", commit)
 	source, err := git(t, "archive", "--format=tar", commit)
