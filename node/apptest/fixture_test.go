@@ -3,13 +3,10 @@ package apptest
 import (
 	"archive/tar"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -22,8 +19,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/processor"
 )
 
-var makeFixture = flag.Bool("fixture", false, "add a directory of this program's format to testdata")
-
 // fixture returns the options of the chain that is stored in testdata. That chain contains payments under both
 // application versions, an executed and a canceled idempotency key, and checkpoints.
 func fixture(prepare func(cfg *processor.Config)) Options {
@@ -33,63 +28,6 @@ func fixture(prepare func(cfg *processor.Config)) Options {
 		cfg.State.CheckpointBlocks = 2
 		prepare(cfg)
 	}}
-}
-
-// fixtureName returns the name of the file in testdata that corresponds to the format of dataDir.
-func fixtureName(t *testing.T, dataDir string) string {
-	t.Helper()
-	format, err := os.ReadFile(filepath.Join(dataDir, "format"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return filepath.Join("testdata", "directory-"+strings.TrimSpace(string(format))+".tar.zst")
-}
-
-// writeFixture writes testdata/directory-N.tar.zst, where N is the current format.
-func writeFixture(t *testing.T) {
-	t.Helper()
-	var dir string
-	c := NewCluster(t, 1, newTally("tally-1", 1), fixture(func(cfg *processor.Config) { dir = cfg.MetaDir }))
-	for range 4 {
-		c.Send("ann", payment{Amount: chain.NewAmount(1)})
-	}
-	_, errPaid := c.Sender("ann").SendOnce(t.Context(), "paid", payOne)
-	_, errCanceled := c.Sender("ann").Cancel(t.Context(), "canceled")
-	if err := errors.Join(errPaid, errCanceled); err != nil {
-		t.Fatal(err)
-	}
-	c.Propose("tally-2")
-	c.AwaitVersion("tally-2")
-	for range 4 {
-		c.Send("ann", payment{Amount: chain.NewAmount(1)})
-	}
-	st := c.nodes[0].State()
-	want := fmt.Sprintf("%d %s %s\n", st.Height(), st.BlockHash(), st.Root())
-	c.Stop(0)
-	if err := os.WriteFile(filepath.Join(dir, "want"), []byte(want), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	name := fixtureName(t, filepath.Join(dir, "data"))
-	f, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if errors.Is(err, fs.ErrExist) {
-		t.Fatalf("%s already exists; delete it first, unless a published release uses its format", name)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(pack(f, dir), f.Close()); err != nil {
-		t.Fatal(err)
-	}
-	t.Log("wrote", name)
-}
-
-func pack(to io.Writer, dir string) error {
-	z, err := zstd.NewWriter(to, zstd.WithEncoderLevel(zstd.SpeedBestCompression))
-	if err != nil {
-		return err
-	}
-	w := tar.NewWriter(z)
-	return errors.Join(w.AddFS(os.DirFS(dir)), w.Close(), z.Close())
 }
 
 func unpack(t *testing.T, file, dir string) {
@@ -127,12 +65,10 @@ func unpack(t *testing.T, file, dir string) {
 	}
 }
 
-// The current code must open data directories in every format so far, and continue their chains. Replaying their blocks
-// must also produce the same states, because the meaning of an old block must never change.
+// The current code must open these data directories of earlier releases, and continue their chains. Replaying their
+// blocks must also produce the same states, because the meaning of an old block must never change. New fixtures belong
+// in node/test/compat/stored.
 func TestOldDirs(t *testing.T) {
-	if *makeFixture {
-		writeFixture(t)
-	}
 	files, err := filepath.Glob("testdata/directory-*.tar.zst")
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
@@ -169,9 +105,6 @@ func TestOldDirs(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.Stop(0)
-			if _, err := os.Stat(fixtureName(t, cfg.DataDir)); err != nil {
-				t.Errorf("the present format is not recorded: run `make fixture`: %v", err)
-			}
 			signers := cfg.Genesis.Signers()
 			if rep, err := blockstore.VerifyDir(nil, cfg.DataDir, &signers, genesis.Block.Hash(), nil); err != nil ||
 				!rep.OK() || rep.Committed != st.Height()+1 {
