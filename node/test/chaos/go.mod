@@ -6,7 +6,7 @@ replace github.com/baton-ha/baton => ../../..
 
 require (
 	github.com/baton-ha/baton v0.0.0
-	github.com/prometheus/common v0.75.0
+	github.com/prometheus/common v0.72.0
 	golang.org/x/sys v0.51.0
 )
 
@@ -59,7 +59,6 @@ require (
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/ncruces/go-strftime v1.1.0 // indirect
 	github.com/oasisprotocol/curve25519-voi v0.0.0-20230904125328-1f23a7beb09a // indirect
-	github.com/pandatix/go-abnf v0.5.5 // indirect
 	github.com/pelletier/go-toml/v2 v2.4.3 // indirect
 	github.com/pkg/errors v0.9.1 // indirect
 	github.com/prometheus/client_golang v1.25.0 // indirect
