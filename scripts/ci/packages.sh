@@ -2,9 +2,10 @@
 # Prints a list of directories to test, one per line. Usage: scripts/ci/packages.sh LIST
 #
 #	quick    the packages for `make test` and `make flake`
-#	race     the packages whose short tests run under the race detector
+#	slow     all other packages, except for the full-node simulator, which `make sim-test` runs in full
+#	race     the packages whose short tests `make test-release` runs under the race detector
 #	sim      the simulators, except for the full-node simulator, which takes its own flags
-#	long     the packages whose tests -short skips or shortens, except for the packages that `make sim-test` covers
+#	long     the packages whose tests -short skips or shortens, except for the simulators
 #	faults   the packages that contain mutation tests
 #	modules  the nested Go modules, except for the linter's
 #
@@ -42,6 +43,13 @@ except() {
 	list "${slowest[@]}" ./... | grep -vxF "$excluded"
 }
 
+# slow is defined as the rest, so that a package that leaves `make test` still runs in .ci/run.
+slow() {
+	local quick
+	quick=$(except "${ci_only[@]}") || return
+	except $quick ./node/test/sim
+}
+
 long() {
 	except "${simulators[@]}" ./node/test/sim | while read -r dir; do
 		if grep -qs 'testing\.Short()' "$dir"/*_test.go; then echo "$dir"; fi
@@ -61,8 +69,8 @@ case ${1:-} in
 quick) except "${ci_only[@]}" ;;
 race) except "${serial[@]}" ;;
 sim) list "${simulators[@]}" ;;
-long | faults | modules) "$1" ;;
-*) echo "usage: $0 quick|race|sim|long|faults|modules" >&2 && false ;;
+slow | long | faults | modules) "$1" ;;
+*) echo "usage: $0 quick|slow|race|sim|long|faults|modules" >&2 && false ;;
 esac | grep . || {
 	echo "packages: cannot list '${1:-}'" >&2
 	exit 1

@@ -9,12 +9,7 @@ scripts/ci/golangci.sh run ./...
 # The config's exclusions for cmd/ do not match paths inside the validator's separate module, so we pass --disable.
 (cd cmd/validator && ../../scripts/ci/golangci.sh run --disable forbidigo,contextcheck ./...)
 
-# golangci-lint does not support overlays, so we lint the mutation tests in a patched copy of the tree.
-faults=${FAULTS:-$(scripts/ci/packages.sh faults)}
-rm -rf bin/_lint
-mkdir -p bin/_lint/scripts/ci
-cp -R go.mod go.sum blockstore cmd config node raftify bin/_lint
-cp -R scripts/ci/lint scripts/ci/golangci.sh bin/_lint/scripts/ci
-"$GO" run ./node/test/mutants bin/_lint
-(cd bin/_lint && scripts/ci/golangci.sh run --disable lll --build-tags "$TAGS,faults" $faults ./node/cli/runcmd)
-rm -rf bin/_lint
+# golangci-lint cannot analyze the mutation tests without a patched copy of the tree (part-lint-faults.sh), so here it
+# only checks their formatting. `make vet` checks their code.
+tagged=$(grep -rlx --include='*.go' '//go:build faults' raftify blockstore node)
+scripts/ci/golangci.sh fmt --diff $tagged

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the chaos tool itself, and injects the faults that the short chaos test of .ci/run omits.
+# Tests the chaos tool itself, and injects the faults that part-short-chaos.sh omits.
 . scripts/ci/lib.sh
 
 scripts/ci/setup.sh race

@@ -9,7 +9,7 @@ node raftify/proof/translate.test.js
 node raftify/proof/prove.js "$out/claims"
 record -run '^TestRecordSeeds$' -seeds 1-100 -record "$out/seeds"
 
-# Generate a separate overlay, because .ci/run may run mutation-test at the same time.
+# Generate a separate overlay, so that `make mutation-test` can run at the same time.
 "$GO" run ./node/test/mutants "$out/overlay"
 record -tags "$TAGS,faults" -overlay "$out/overlay/overlay.json" \
 	-run '^TestRecordMutants$/^02_reconfigured_twice' -record "$out/mutants"
