@@ -31,6 +31,20 @@ racetest() {
 	CGO_ENABLED=1 GOEXPERIMENT=nosizespecializedmalloc gotest -race "${flags[@]}" "$@"
 }
 
+# module_packages prints the directories of the packages in the current module, such as ./internal/report.
+module_packages() {
+	"$GO" list -find -f '{{.Dir}}' ./... | while IFS= read -r dir; do echo ".${dir#"$PWD"}"; done
+}
+
+# new_packages prints those of module_packages that contain a new Go file (see newfiles.sh). In a nested module,
+# `make lint` analyzes these packages and `make vet` the others, because each tool also analyzes all dependencies.
+new_packages() {
+	local new all
+	new=$("$root/scripts/ci/newfiles.sh" '*.go' | sed 's|^|./|; s|/[^/]*$||') || return
+	all=$(module_packages) || return
+	grep -xF "$new" <<<"$all" || true
+}
+
 # test_mutants FLAG... checks that ordinary tests fail with the mutants whose names match the regular expression MUTANT.
 test_mutants() {
 	GOFLAGS="$GOFLAGS -tags=$TAGS,faults" "$GO" run ./node/test/mutants -test "${MUTANT:-.}" "$@" bin/_mutants

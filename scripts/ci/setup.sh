@@ -3,10 +3,11 @@
 #
 # Installing requires root and apt-get. Without them, the script only lists the missing packages, and the tests that
 # need them are skipped (or fail, with CI=true). Programs that are already installed are left alone.
-# Go and Node.js are prerequisites, because Debian's versions are too old.
+# Go and Node.js are prerequisites, because Debian's versions are too old. The linters also need micromamba.
 set -euo pipefail
 missing=()
-quint=false
+npm_projects=''
+linters=false
 
 # need PROGRAM [PACKAGE]
 need() { command -v "$1" >/dev/null || missing+=("${2:-$1}"); }
@@ -45,7 +46,11 @@ for group; do
 	systemd) need systemd-analyze systemd ;;
 	proof)
 		for program in z3 cvc5; do need $program; done
-		quint=true
+		npm_projects+=' raftify/proof'
+		;;
+	lint)
+		npm_projects+=' scripts/ci/lint node/client/typescript'
+		linters=true
 		;;
 	*)
 		echo "setup: unknown group $group" >&2
@@ -61,11 +66,20 @@ elif ((${#missing[@]} > 0)); then
 	echo "setup: some tests need these packages: ${missing[*]}" >&2
 fi
 
-# Quint is installed inside the repository, which needs no root. A copy of the lock file records what is installed.
-if $quint && command -v npm >/dev/null; then
-	cd "$(dirname "$0")/../../raftify/proof"
-	if ! cmp -s package-lock.json node_modules/.installed; then
-		npm ci --engine-strict --ignore-scripts --no-audit --no-fund --loglevel=error
-		cp package-lock.json node_modules/.installed
+# The remaining tools are installed inside the repository, which needs no root. A copy of the file that pins their
+# versions records what is installed.
+cd "$(dirname "$0")/../.."
+for dir in $npm_projects; do
+	if command -v npm >/dev/null && ! cmp -s "$dir/package-lock.json" "$dir/node_modules/.installed"; then
+		(cd "$dir" && npm ci --engine-strict --ignore-scripts --no-audit --no-fund --loglevel=error)
+		cp "$dir/package-lock.json" "$dir/node_modules/.installed"
 	fi
+done
+
+# Debian 12 has no Ruff, and only old versions of ShellCheck and mypy, so these come from conda-forge.
+environment=scripts/ci/lint/environment.yml
+if $linters && command -v micromamba >/dev/null && ! cmp -s $environment bin/_linters/.installed; then
+	rm -rf bin/_linters
+	micromamba create --quiet --yes --prefix "$PWD/bin/_linters" --file $environment
+	cp $environment bin/_linters/.installed
 fi

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs go vet on the code that `make lint` does not analyze: the mutation tests and the nested Go modules.
+# Runs go vet on the code that `make lint` does not analyze: the mutation tests, and most packages of the nested
+# Go modules.
 . scripts/ci/lib.sh
 
 faults=${FAULTS:-$(scripts/ci/packages.sh faults)}
@@ -7,6 +8,10 @@ faults=${FAULTS:-$(scripts/ci/packages.sh faults)}
 
 modules=$(scripts/ci/packages.sh modules)
 for module in $modules; do
+	[[ $module != ./cmd/validator ]] || continue # `make lint` analyzes all its packages
 	echo "== $module"
-	"$GO" -C "$module" vet ./...
+	linted=$(cd "$module" && new_packages)
+	all=$(cd "$module" && module_packages)
+	packages=$(grep -vxF "$linted" <<<"$all") || continue
+	"$GO" -C "$module" vet $packages
 done
