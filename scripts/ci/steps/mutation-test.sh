@@ -3,6 +3,7 @@
 # tests run, and MUTANT selects the mutants that ordinary tests must catch.
 . scripts/ci/lib.sh
 
+scripts/ci/setup.sh tools
 faults=${FAULTS:-$(scripts/ci/packages.sh faults)}
 gotest $MUTANTFLAGS -run Mutation $faults
 (cd cmd/validator && gotest -run Mutation ./internal/signstate)
