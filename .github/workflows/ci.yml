@@ -33,7 +33,7 @@ jobs:
       matrix:
         step: ${{ fromJSON(needs.list.outputs.steps) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 45
     # Use a privileged Debian container, because the tests install Debian packages and create namespaces as root.
     container:
       image: golang:1.27-bookworm
@@ -41,12 +41,16 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # fetch the full history, because TestNeighbouringReleases builds an older commit
+          fetch-depth: 0 # fetch the full history, because TestNeighbouringReleases and the linters use older commits
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v5
         with:
           node-version: 26
+      - if: matrix.step == 'lint'
+        uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
       - run: .ci/run "$STEP"
         env:
           STEP: ${{ matrix.step }}

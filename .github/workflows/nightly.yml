@@ -9,11 +9,28 @@ permissions:
   contents: read
 
 jobs:
+  # Each part of test-release is a separate job, because together they could exceed the time limit.
+  list:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      commands: ${{ steps.list.outputs.commands }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        shell: bash # enables pipefail
+        run: |
+          { make list-parts | sed 's/^/make test-release PART=/'; echo .ci/run long-race; echo make sim-failover; } |
+            jq -Rnr '"commands=\([inputs])"' >>"$GITHUB_OUTPUT"
+
   test:
+    needs: list
     strategy:
       fail-fast: false
       matrix:
-        command: [make test-release, .ci/run long-race, make sim-failover]
+        command: ${{ fromJSON(needs.list.outputs.commands) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     # Use a privileged Debian container, because the tests install Debian packages and create namespaces as root.
@@ -29,6 +46,7 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 26
+      - run: scripts/ci/setup.sh tools
       - run: ${{ matrix.command }}
 
   # Each failed seed prints the command that reproduces it.
