@@ -4,6 +4,7 @@ import (
 	"archive/zip"
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
@@ -208,13 +211,13 @@ func (f fixture) testExports() {
 		f.mustFail("`block export --state`", importAll)
 	}
 	f.run("block export --genesis cluster/genesis.json --data-dir first --out first.again")
-	f.checkSameFile("first.again", "first.export")
+	f.checkSameExport("first.again", "first.export")
 	for _, node := range allNodes {
 		f.run("block convert --config %s", config(node))
 		f.run("block verify --config %s", config(node))
 	}
 	f.run("block export --config %s --out all.again", config("node1"))
-	f.checkSameFile("all.again", "all.export")
+	f.checkSameExport("all.again", "all.export")
 
 	// A node that starts from the state gets the older blocks from the history.
 	must(f.t, errors.Join(os.RemoveAll(f.path("cluster/node1/data")), os.Remove(f.path("cluster/node1/node1.member"))))
@@ -228,11 +231,27 @@ func (f fixture) testExports() {
 	f.checkBlocks("node1", f.Replayable+len(unusualNotes))
 }
 
-func (f fixture) checkSameFile(got, want string) {
+func (f fixture) checkSameExport(got, want string) {
 	f.t.Helper()
-	if !bytes.Equal(f.read(got), f.read(want)) {
+	if !bytes.Equal(f.decompress(got), f.decompress(want)) {
 		f.t.Errorf("%s differs from %s", got, want)
 	}
+}
+
+// decompress returns the data in the frames of an export, because zstd's output changes with its version.
+func (f fixture) decompress(export string) (data []byte) {
+	f.t.Helper()
+	const sizeAt, headBytes, checksumBytes = 9, 13, 8 // see package archive
+	decoder, err := zstd.NewReader(nil)
+	must(f.t, err)
+	defer decoder.Close()
+	for _, frames, _ := bytes.Cut(f.read(export), []byte("\n")); len(frames) > 0; {
+		end := headBytes + int(binary.BigEndian.Uint32(frames[sizeAt:]))
+		data, err = decoder.DecodeAll(frames[headBytes:end], data)
+		must(f.t, err)
+		frames = frames[end+checksumBytes:]
+	}
+	return data
 }
 
 // checkBlocks checks the node's blocks up to the given height.
