@@ -41,6 +41,8 @@ type Conversion struct {
 	Check func(*Reader) error
 	// Progress, if not nil, receives each progress message that is also logged.
 	Progress func(text string)
+	// DryRun makes [Convert] return after the checks.
+	DryRun bool
 
 	batchBytes, chunkBytes int // overridden by tests; 0 means the default
 }
@@ -101,27 +103,32 @@ func readConversionCursor(db pebble.Reader) (at conversionCursor, err error) {
 
 func (at conversionCursor) step() *formatStep { return &formatSteps[at.format-oldestFormat] }
 
-func (at conversionCursor) nextStep() conversionCursor { return conversionCursor{format: at.format + 1} }
+func (at conversionCursor) nextStep() conversionCursor {
+	return conversionCursor{format: at.format + 1}
+}
 
-// remaining returns the key ranges that the cursor's step has not converted yet.
-func (at conversionCursor) remaining() (ranges [][2][]byte) {
+// ranges returns the key ranges that the cursor's step has converted, and those that remain.
+func (at conversionCursor) ranges() (done, remaining [][2][]byte) {
 	for _, prefix := range at.step().prefixes {
 		start, end := []byte(prefix), []byte(prefix)
 		end[len(end)-1]++
-		if bytes.Compare(at.key, start) > 0 {
-			start = at.key
-		}
-		if bytes.Compare(start, end) < 0 {
-			ranges = append(ranges, [2][]byte{start, end})
+		switch {
+		case bytes.Compare(at.key, start) <= 0:
+			remaining = append(remaining, [2][]byte{start, end})
+		case bytes.Compare(at.key, end) >= 0:
+			done = append(done, [2][]byte{start, end})
+		default:
+			done, remaining = append(done, [2][]byte{start, at.key}), append(remaining, [2][]byte{at.key, end})
 		}
 	}
-	return ranges
+	return done, remaining
 }
 
 // remainingBytes estimates the disk space of the records that this step and the later steps have yet to convert.
 func (at conversionCursor) remainingBytes(db *pebble.DB) (total uint64, _ error) {
 	for ; at.format < formatVersion; at = at.nextStep() {
-		for _, r := range at.remaining() {
+		_, remaining := at.ranges()
+		for _, r := range remaining {
 			size, err := db.EstimateDiskUsage(r[0], r[1])
 			if err != nil {
 				return 0, readError("estimate size", err)
@@ -158,8 +165,14 @@ func (c *converter) run(ctx context.Context) (converted bool, err error) {
 	// An unfinished conversion has passed the checks before, and there is no earlier release to return to.
 	if !unfinished {
 		if err := c.check(ctx, r); err != nil {
+			if IsCorruption(err) || IsStateCorruption(err) {
+				err = fmt.Errorf("%w; %s", err, unconvertibleHint)
+			}
 			return false, errors.Join(fmt.Errorf("%w, but was left unchanged: %w", ErrOldFormat, err), r.Close())
 		}
+	}
+	if c.DryRun {
+		return true, r.Close()
 	}
 	if err := r.closeFiles(); err != nil {
 		return false, errors.Join(err, s.lock.Close())
@@ -172,12 +185,12 @@ func (c *converter) run(ctx context.Context) (converted bool, err error) {
 func (c *converter) check(ctx context.Context, r *Reader) error {
 	c.report(fmt.Sprintf("checking the data directory before converting it to format %d", formatVersion))
 	size := r.files.Metrics().DiskSpaceUsage()
-	// A record that does not compress grows by one byte, which is less than 1% of the smallest block.
+	// A record grows by one byte, which is less than 1% of the smallest block.
 	if err := c.store.CheckRoom(min(2*size, maxConvertRoom) + size/100); err != nil {
 		return err
 	}
 	if r.unusable != nil {
-		return fmt.Errorf("%w; %s", r.unusable, unconvertibleHint)
+		return r.unusable
 	}
 	if c.Check != nil {
 		if err := c.Check(r); err != nil {
@@ -186,18 +199,17 @@ func (c *converter) check(ctx context.Context, r *Reader) error {
 	}
 	// A corrupt table would stop the conversion halfway, when no release could read the intact blocks.
 	var rep Report
-	err := r.checkTables(c.store.opts.Dir, &rep, func(done, total int) error {
+	err := r.checkTables(ctx, c.store.opts.Dir, &rep, func(done, total int) {
 		c.reportPercent("checking the table files", uint64(done), uint64(total))
-		return ctx.Err()
 	})
 	if err == nil && !rep.OK() {
-		err = fmt.Errorf("%w; %s", rep.Problems[0], unconvertibleHint)
+		err = rep.Problems[0]
 	}
 	return err
 }
 
 // unconvertibleHint is the advice for a corrupt directory in an earlier format.
-const unconvertibleHint = "only the release that wrote it can still export its blocks; " + ReinitHint
+const unconvertibleHint = "use the release that wrote it to repair it or to export its blocks, or " + ReinitHint
 
 // rewrite carries out steps 2 to 5 in the locked directory.
 func (c *converter) rewrite(ctx context.Context) error {
@@ -268,13 +280,21 @@ func (c *converter) applySteps(ctx context.Context, db *pebble.DB) error {
 		return err
 	}
 	for at.format < formatVersion {
+		// Free the space of the old records, including those that an interrupted run has left. On its own, Pebble would
+		// fall behind, and might keep most of them. A range that is already in the last level costs nothing.
+		done, remaining := at.ranges()
+		for _, r := range done {
+			if err := db.Compact(ctx, r[0], r[1], false); err != nil {
+				return err
+			}
+		}
 		left, err := at.remainingBytes(db)
 		if err != nil {
 			return err
 		}
 		c.reportPercent("converting the data directory", total-min(left, total), total)
-		if ranges := at.remaining(); len(ranges) > 0 {
-			at.key, err = c.convertChunk(ctx, db, at.step(), ranges[0][0], ranges[0][1])
+		if len(remaining) > 0 {
+			at.key, err = c.convertChunk(ctx, db, at.step(), remaining[0][0], remaining[0][1])
 		} else {
 			at = at.nextStep()
 			b := db.NewBatch()
@@ -290,12 +310,10 @@ func (c *converter) applySteps(ctx context.Context, db *pebble.DB) error {
 }
 
 // convertChunk converts the first records from start up to end, and returns the first key that it has not converted.
-// It then frees the space of the old records. Left alone, Pebble would fall behind, and might keep most of them.
 func (c *converter) convertChunk(ctx context.Context, db *pebble.DB, step *formatStep, start, end []byte,
 ) (next []byte, err error) {
 	next = start
-	size := 0
-	for size < c.chunkBytes && !bytes.Equal(next, end) {
+	for size := 0; size < c.chunkBytes && !bytes.Equal(next, end); {
 		// Another program may have filled the disk since the first check, and a failed write would be fatal.
 		if err := cmp.Or(ctx.Err(), c.store.CheckRoom(0)); err != nil {
 			return nil, err
@@ -306,31 +324,26 @@ func (c *converter) convertChunk(ctx context.Context, db *pebble.DB, step *forma
 		}
 		size += n
 	}
-	if size == 0 {
-		return next, nil
-	}
-	return next, db.Compact(ctx, start, next, false)
+	return next, nil
 }
 
 // convertBatch converts the first records from start up to end, and atomically stores the first key that it has not
 // converted. It returns that key, and the size of the old records.
-func (c *converter) convertBatch(db *pebble.DB, step *formatStep, start, end []byte) (next []byte, size int, err error) {
+func (c *converter) convertBatch(db *pebble.DB, step *formatStep, start, end []byte,
+) (next []byte, size int, err error) {
 	it, err := db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err != nil {
 		return nil, 0, readError("convert", err)
 	}
-	b, codec := db.NewBatch(), newRecordCodec()
-	defer func() {
-		codec.release()
-		err = cmp.Or(err, it.Close(), b.Close())
-	}()
+	b := db.NewBatch()
+	defer func() { err = cmp.Or(err, it.Close(), b.Close()) }()
 	for it.First(); it.Valid() && size < c.batchBytes; it.Next() {
 		value, err := it.ValueAndErr()
 		if err != nil {
 			return nil, 0, readError("convert", err)
 		}
 		size += len(it.Key()) + len(value)
-		key, value := step.convert(codec, it.Key(), value)
+		key, value := step.convert(it.Key(), value)
 		if !bytes.Equal(key, it.Key()) {
 			mustSucceed(b.Delete(it.Key(), nil))
 		}

@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
@@ -70,6 +71,14 @@ func (d oldDir) checkOpens(t *testing.T, disk vfs.FS, when string) {
 			t.Errorf("%s: %d keys with the prefix %q are left: %v", when, n, prefix, err)
 		}
 	}
+	// A conversion that left the old records on disk would fill it.
+	for _, space := range []byte{spaceBlock, spaceEvents, spaceWriteSet} {
+		stats, err := s.db.ScanStatistics(t.Context(), []byte{space}, []byte{space + 1}, pebble.ScanStatisticsOptions{})
+		must(t, err)
+		if all, latest := stats.Accumulated.KindsCount, stats.Accumulated.LatestKindsCount; all != latest {
+			t.Errorf("%s: the tables contain replaced records with the prefix %c: %v, want %v", when, space, all, latest)
+		}
+	}
 	must(t, s.Close())
 	if rep, err := VerifyDir(disk, testDir, testSigners, block.Hash{}, nil); err != nil || !rep.OK() {
 		t.Fatalf("%s: verify: %v, %v", when, rep.Problems, err)
@@ -90,6 +99,11 @@ func TestConvert(t *testing.T) {
 	for format := oldestFormat; format < formatVersion; format++ {
 		t.Run(fmt.Sprint(format), func(t *testing.T) {
 			d := loadOldDir(t, format)
+			original := contents(t, d.disk)
+			if needed, err := Convert(t.Context(), testOptions(d.disk), Conversion{DryRun: true}); !needed ||
+				err != nil || !maps.Equal(original, contents(t, d.disk)) {
+				t.Errorf("a dry run = %t, %v; want true and no change", needed, err)
+			}
 			var reports []string
 			converted, err := Convert(t.Context(), testOptions(d.disk), Conversion{
 				Progress: func(text string) { reports = append(reports, text) },
@@ -240,6 +254,22 @@ func TestInterruptedConversion(t *testing.T) {
 	d.checkOpens(t, d.disk, "after the interruptions")
 }
 
+// If another program fills the disk, the conversion stops before a write fails, and continues once there is space.
+func TestDiskFillsUpDuringConversion(t *testing.T) {
+	d, c := loadOldDir(t, oldestFormat), smallSteps()
+	disk := &sizedFS{FS: d.disk}
+	disk.size.Store(1 << 30)
+	c.Progress = func(text string) {
+		if strings.HasPrefix(text, "converting") {
+			disk.size.Store(RestartBytes + memTableBytes)
+		}
+	}
+	if _, err := Convert(t.Context(), testOptions(disk), c); !errors.Is(err, ErrNoRoom) {
+		t.Fatalf("Convert = %v, want ErrNoRoom", err)
+	}
+	d.checkOpens(t, d.disk, "with enough space again")
+}
+
 // Until every check has passed, the earlier release must still be able to use the directory.
 func TestRefusedConversionChangesNothing(t *testing.T) {
 	errWrongApp := errors.New("wrong application")
@@ -252,7 +282,7 @@ func TestRefusedConversionChangesNothing(t *testing.T) {
 		}, errWrongApp.Error()},
 		"full disk": {func(_ *testing.T, o *Options, _ *Conversion) {
 			small := &sizedFS{FS: o.FS}
-			small.size.Store(RestartBytes)
+			small.size.Store(RestartBytes + memTableBytes + 2*small.used()) // the store could run, but not convert
 			o.FS = small
 		}, ErrNoRoom.Error()},
 		"corrupt table": {func(t *testing.T, o *Options, _ *Conversion) {

@@ -17,9 +17,9 @@ type formatStep struct {
 	// prefixes selects the keys of the records that change. It is sorted.
 	prefixes []string
 	// convert returns the replacement of such a record, or a nil key to drop the record. A changed key must not have
-	// one of the prefixes. The result may alias c and the arguments. A malformed record must stay malformed, so that
-	// the node finds and repairs it later.
-	convert func(c *recordCodec, key, value []byte) (newKey, newValue []byte)
+	// one of the prefixes. The result may alias the arguments. A malformed record must stay malformed, so that the
+	// node finds and repairs it later.
+	convert func(key, value []byte) (newKey, newValue []byte)
 }
 
 // formatSteps contains a step for each format from [oldestFormat] on, except for the current format.
@@ -28,25 +28,19 @@ var formatSteps = [formatVersion - oldestFormat]formatStep{
 	// refusal, so the node may forget it.
 	7 - oldestFormat: {
 		prefixes: []string{"mnacked"},
-		convert:  func(*recordCodec, []byte, []byte) (_, _ []byte) { return nil, nil },
+		convert:  func(_, _ []byte) (_, _ []byte) { return nil, nil },
 	},
 	8 - oldestFormat: {prefixes: []string{"b", "c", "e", "p", "w"}, convert: convertFromFormat8},
 }
 
-// convertFromFormat8 turns blocks, events and write sets into the records of compress.go, and moves the terms of commit
-// certificates from the prefix c.
-func convertFromFormat8(c *recordCodec, key, value []byte) (newKey, newValue []byte) {
+// convertFromFormat8 tags blocks, events and write sets as plain records (see compress.go), and moves the terms of
+// commit certificates from the prefix c. It does not compress the records, because some would then take more space in
+// Pebble's compressed tables, and no check of the free space could predict how much.
+func convertFromFormat8(key, value []byte) (newKey, newValue []byte) {
 	switch key[0] {
 	case spaceBlock:
-		if len(value) < block.HashBytes {
-			return key, value
-		}
-		hash, encoded := value[:block.HashBytes], value[block.HashBytes:]
-		headerBytes := 0
-		if header, err := block.PeekHeader(encoded); err == nil {
-			headerBytes = 1 + len(header.Encode()) // a version byte precedes the header
-		}
-		return key, c.encode(hash, encoded, headerBytes, block.MaxBlockBytes)
+		hashBytes := min(len(value), block.HashBytes)
+		return key, slices.Concat(value[:hashBytes], []byte{tagPlain}, value[hashBytes:])
 	case 'c':
 		return append([]byte{spaceCTerm}, key[1:]...), value
 	case spaceSubtree:
@@ -54,7 +48,7 @@ func convertFromFormat8(c *recordCodec, key, value []byte) (newKey, newValue []b
 		// delete part of its state. The download starts again, and deletes the nodes that have no record.
 		return nil, nil
 	default:
-		return key, c.encode(nil, value, 0, maxResultBytes)
+		return key, slices.Concat([]byte{tagPlain}, value)
 	}
 }
 

@@ -54,7 +54,7 @@ func (v convertedView) Get(key []byte) ([]byte, io.Closer, error) {
 	for at := v.at; at.format < formatVersion; at = at.nextStep() {
 		selects := func(prefix string) bool { return bytes.HasPrefix(key, []byte(prefix)) }
 		if step := at.step(); bytes.Compare(key, at.key) >= 0 && slices.ContainsFunc(step.prefixes, selects) {
-			_, value = step.convert(new(recordCodec), key, value)
+			_, value = step.convert(key, value)
 		}
 	}
 	return value, closer, nil

@@ -93,7 +93,7 @@ func VerifyDir(
 	} else if err != nil {
 		return rep, err
 	}
-	err = r.checkTables(dir, &rep, func(int, int) error { return nil })
+	err = r.checkTables(context.Background(), dir, &rep, func(int, int) {})
 	if v.forkedAt > 0 {
 		rep.addProblem(fmt.Errorf("block %d: %w", v.forkedAt, ErrForked))
 	}
@@ -101,8 +101,8 @@ func VerifyDir(
 }
 
 // checkTables verifies the checksums of all Pebble table files. Lookups alone would miss corruption in old values that
-// a repair has since overwritten. It calls onTable before it reads each table, and stops if that returns an error.
-func (r *Reader) checkTables(dir string, rep *Report, onTable func(done, total int) error) error {
+// a repair has since overwritten. It calls onTable before it reads each table.
+func (r *Reader) checkTables(ctx context.Context, dir string, rep *Report, onTable func(done, total int)) error {
 	levels, err := r.files.SSTables()
 	if err != nil {
 		return err
@@ -111,18 +111,19 @@ func (r *Reader) checkTables(dir string, rep *Report, onTable func(done, total i
 	opts.EnsureDefaults()
 	tables := slices.Concat(levels...)
 	for i, table := range tables {
-		if err := onTable(i, len(tables)); err != nil {
+		if err := ctx.Err(); err != nil {
 			return err
 		}
+		onTable(i, len(tables))
 		name := tableName(table)
-		if err := checkTable(opts, r.fs.PathJoin(dir, name)); err != nil {
+		if err := checkTable(context.WithoutCancel(ctx), opts, r.fs.PathJoin(dir, name)); err != nil {
 			rep.addProblem(&CorruptionError{Op: OpCheckFiles, Err: fmt.Errorf("table file %s: %w", name, err)})
 		}
 	}
 	return nil
 }
 
-func checkTable(opts *pebble.Options, path string) error {
+func checkTable(ctx context.Context, opts *pebble.Options, path string) error {
 	file, err := opts.FS.Open(path)
 	if err != nil {
 		return err
@@ -131,7 +132,7 @@ func checkTable(opts *pebble.Options, path string) error {
 	if err != nil {
 		return errors.Join(err, file.Close())
 	}
-	table, err := sstable.NewReader(context.Background(), readable, opts.MakeReaderOptions())
+	table, err := sstable.NewReader(ctx, readable, opts.MakeReaderOptions())
 	if err != nil {
 		return errors.Join(err, readable.Close())
 	}

@@ -60,7 +60,7 @@ func newConfigCheckCmd(p *cmdutil.Program) *cobra.Command {
 	admin.Add(cmd, p)
 	cmdutil.AddUserFlag(cmd, &as)
 	cmd.Flags().BoolVar(&local, "local", false, "skip the comparison with the other nodes")
-	return cmd
+	return cmdutil.WithProgress(cmd)
 }
 
 func newConfigGetCmd(p *cmdutil.Program) *cobra.Command {

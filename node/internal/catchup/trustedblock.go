@@ -9,9 +9,15 @@ import (
 	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 )
 
+// committedChain is an open data directory: a [blockstore.Store] or a [blockstore.Reader].
+type committedChain interface {
+	Committed() blockstore.Commit
+	TrustedHash(h block.Height) (block.Hash, error)
+}
+
 // CheckTrustedBlock returns fastsync.ErrUntrusted if the stored chain contains a different block at the trusted
 // block's height. The check is skipped if that height has not been committed yet or has been pruned.
-func CheckTrustedBlock(store *blockstore.Store, trusted fastsync.TrustedBlock) error {
+func CheckTrustedBlock(store committedChain, trusted fastsync.TrustedBlock) error {
 	if trusted.Height == 0 || trusted.Height > store.Committed().Height {
 		return nil
 	}

@@ -165,7 +165,7 @@ func (p *startupProgress) step() error {
 	if p.total > 0 {
 		left := time.Duration(float64(now.Sub(p.started)) / float64(p.done) * float64(p.total-p.done))
 		text += fmt.Sprintf(" of %d, about %v left", p.total, left.Round(time.Second))
-		if left > time.Minute {
+		if left > time.Minute && p.cfg.Store != nil {
 			text += "; " + replayHint(p.cfg.Store)
 		}
 	}

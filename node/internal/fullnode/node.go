@@ -118,12 +118,9 @@ type Role struct {
 	Blocks, Snapshots *fastsync.Client
 }
 
-// StartCheck returns an error if a node could not start with the directory r, and with the executor of its binary.
-type StartCheck func(ctx context.Context, ex *statemachine.Executor, r *blockstore.Reader) error
-
 // Open opens the data directory. If the directory has an earlier format and passes check, Open converts it first. cfg
 // must be valid, and the returned Node keeps a reference to it.
-func Open(cfg *Config, files FDLimits, check StartCheck) (_ *Node, err error) {
+func Open(cfg *Config, files FDLimits, check DirCheck) (_ *Node, err error) {
 	n := &Node{
 		Leaders: cluster.NewLeaderHistory(time.Now()), Metrics: prometheus.NewRegistry(),
 		cfg: cfg, files: files,
@@ -154,27 +151,6 @@ func Open(cfg *Config, files FDLimits, check StartCheck) (_ *Node, err error) {
 	})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	return n, nil
-}
-
-// openStore opens the data directory, and converts it if necessary. [Config.Interrupt] aborts the conversion.
-func (n *Node) openStore(check StartCheck) (*blockstore.Store, error) {
-	cfg := n.cfg
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	go func() {
-		select {
-		case <-cfg.Interrupt:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	return blockstore.OpenOrConvert(ctx, blockstore.Options{
-		Dir: cfg.DataDir, FS: cfg.Machine.Disk, CacheBytes: int64(cfg.Limits.StoreCacheBytes), OpenFiles: n.files.Store,
-		Fatal: n.Fail, Logger: cfg.Logger,
-	}, blockstore.Conversion{
-		Check:    func(r *blockstore.Reader) error { return check(ctx, n.Executor, r) },
-		Progress: cfg.Status,
-	})
 }
 
 // sizeStateCache determines and logs the size of the state cache. It stores the size in the config, so that the cache

@@ -108,7 +108,7 @@ func New(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if n.fullNode, err = fullnode.Open(&n.cfg.Config, files, n.checkDir); err != nil {
+	if n.fullNode, err = fullnode.Open(&n.cfg.Config, files, cfg.CheckDir); err != nil {
 		return nil, err
 	}
 	if err := n.initComponents(); err != nil {
@@ -141,28 +141,21 @@ func load(cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-// CheckDir returns the error with which [New] would refuse the directory r, because of cfg's settings, keys, genesis
-// file or application. It changes nothing.
-func CheckDir(ctx context.Context, cfg Config, r *blockstore.Reader) error {
-	n, err := load(cfg)
+// CheckDir is the [fullnode.DirCheck] of a processor.
+func (c Config) CheckDir(ctx context.Context, r *blockstore.Reader) error {
+	n, err := load(c)
 	if err != nil {
 		return err
 	}
-	ex, err := n.cfg.NewExecutor()
-	if err != nil {
+	if r.ImportState() == blockstore.Importing {
+		return blockstore.ErrImporting
+	}
+	if err := n.cfg.CheckStoredChain(ctx, r, n.keys, !WasVoter(r.Election())); err != nil {
 		return err
 	}
-	return n.checkDir(ctx, ex, r)
-}
-
-// checkDir is a [fullnode.StartCheck].
-func (n *Node) checkDir(ctx context.Context, ex *statemachine.Executor, r *blockstore.Reader) error {
-	if hs, err := driver.DecodeState(r.Election()); err == nil && string(hs.ID) != n.cfg.ID {
-		return fmt.Errorf("%w: the state was written by %q, but this node is %q", driver.ErrWrongID, hs.ID, n.cfg.ID)
-	}
-	return execution.CheckRestore(ctx, execution.Config{
-		Sections: n.cfg.Sections, Keys: n.keys, Executor: ex, MayObserve: !WasVoter(r.Election()),
-	}, r)
+	synced, height, _ := r.Position()
+	return consensus.NewMarker(n.cfg.Machine.Disk, c.MetaDir, c.ID, c.Genesis.ChainID).
+		CheckDir(r.Election(), core.Position{Synced: core.Term(synced), Height: uint64(height)})
 }
 
 // CheckRestart returns the error with which [New] would refuse cfg on this running node's chain, because of its

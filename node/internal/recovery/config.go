@@ -35,17 +35,27 @@ type Config struct {
 	Logger      zerolog.Logger
 }
 
-// openStore opens the data directory. It converts a directory in an earlier format, if this binary can load its chain.
-func (c *Config) openStore(ctx context.Context) (*blockstore.Store, error) {
-	return blockstore.OpenOrConvert(ctx, blockstore.Options{
-		Dir: c.DataDir, FS: c.Disk, Logger: c.Logger, CacheBytes: int64(c.Limits.StoreCacheBytes),
-	}, blockstore.Conversion{
+func (c *Config) storeOptions() blockstore.Options {
+	return blockstore.Options{Dir: c.DataDir, FS: c.Disk, Logger: c.Logger, CacheBytes: int64(c.Limits.StoreCacheBytes)}
+}
+
+func (c *Config) openStore() (*blockstore.Store, error) { return blockstore.Open(c.storeOptions()) }
+
+// openOrConvert opens the data directory. It converts a directory in an earlier format if that belongs to this node,
+// this binary can load its chain, and check succeeds.
+func (c *Config) openOrConvert(ctx context.Context, check func(*blockstore.Reader) error) (*blockstore.Store, error) {
+	report := func(text string) { progress.Reportf(ctx, "%s", text) }
+	restore := execution.Config{
+		ID: c.ID, Keys: c.Keys, Executor: c.Executor, Sections: c.Sections, Logger: c.Logger, Status: report,
+	}
+	return blockstore.OpenOrConvert(ctx, c.storeOptions(), blockstore.Conversion{
 		Check: func(r *blockstore.Reader) error {
-			return execution.CheckRestore(ctx, execution.Config{
-				Keys: c.Keys, Executor: c.Executor, Sections: c.Sections,
-			}, r)
+			if err := execution.CheckRestore(ctx, restore, r); err != nil {
+				return err
+			}
+			return check(r)
 		},
-		Progress: func(text string) { progress.Reportf(ctx, "%s", text) },
+		Progress: report,
 	})
 }
 

@@ -26,7 +26,7 @@ type HaltedNode struct {
 
 // NewHaltedNode opens the data directory and listens on the peer port, the API port and the admin socket.
 func NewHaltedNode(ctx context.Context, cfg Config) (_ *HaltedNode, err error) {
-	store, err := cfg.openStore(ctx)
+	store, err := cfg.openStore()
 	if err != nil {
 		return nil, err
 	}

@@ -178,10 +178,10 @@ func (a *Agent) keys() *keyList {
 		st := a.member.State()
 		return &keyList{st.Signers(), st.Height()}
 	}
-	height := a.store.Committed().Height
+	height := a.dir.Committed().Height
 	l := a.stored.Load()
 	if l == nil || l.height != height { // cached, because this reads every block since the last checkpoint
-		l = &keyList{a.cfg.localChain(a.store).signers(), height}
+		l = &keyList{a.cfg.localChain(a.dir).signers(), height}
 		a.stored.Store(l)
 	}
 	return l
@@ -216,7 +216,7 @@ func (a *Agent) hasNewerRootGrant(s *NodeStatus) bool {
 	if r.Serial <= max(before.Latest().Serial, a.keys().Latest().Serial, a.cfg.Keys.Serial()) {
 		return false
 	}
-	zero, err := a.cfg.Executor.BlockZero(a.store)
+	zero, err := a.cfg.Executor.BlockZero(a.dir)
 	if err == nil {
 		_, err = before.Append(zero.Hash(), r)
 	}

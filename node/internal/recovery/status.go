@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/raftify/core"
@@ -106,6 +107,7 @@ func (s *NodeStatus) briefStatus() *NodeStatus {
 // directory is read access to a data directory. It is implemented by [blockstore.Store] and [blockstore.Reader].
 type directory interface {
 	archive.Source
+	statemachine.GenesisStore
 	Tip() (block.Height, block.Hash)
 	Position() (synced uint64, height block.Height, tip block.Hash)
 	Checkpoint() (blockstore.Checkpoint, bool)

@@ -13,7 +13,6 @@ import (
 	"github.com/baton-ha/baton/node/cli/internal/host"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pkg/progress"
-	"github.com/baton-ha/baton/node/internal/processor"
 )
 
 // Convert converts the directory to the current format, and reports whether that was necessary. Unless force is true,
@@ -32,10 +31,9 @@ func (d Dir) Convert(ctx context.Context, owner *config.Node, force bool) (conve
 }
 
 func (d Dir) checkUsable(ctx context.Context, owner *config.Node, r *blockstore.Reader) error {
-	if owner != nil && !owner.Config.IsReplica() {
-		cfg := processor.NewConfig(owner)
-		cfg.Apps = d.Binary.Apps
-		return processor.CheckDir(ctx, cfg, r)
+	// A node refuses an unfinished import, but the import can continue only in a converted directory.
+	if owner != nil && r.ImportState() != blockstore.Importing {
+		return d.Binary.DirCheck(owner)(ctx, r)
 	}
 	executor, err := statemachine.New(d.Genesis, d.Binary.Apps...)
 	if err != nil {

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/cli/internal/host"
@@ -41,6 +40,10 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 	if err := n.Binary.checkCompatible(ctx, files); err != nil {
 		return nil, err
 	}
+	conversion, err := n.Binary.checkConversion(ctx, files)
+	if err != nil {
+		return nil, err
+	}
 	// Reject an expired certificate here. The node itself would still start, because it can vote without the API.
 	if files.TLS != nil {
 		if err := settings.ValidityOf(files.TLS).Check(time.Now()); err != nil {
@@ -61,13 +64,9 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 		return nil, fmt.Errorf("%s conflicts with the running cluster: %w", n.ConfigFile, err)
 	}
 	outdated := n.Binary.OutdatedPeers(n.ConfigFile)
-	if dir := files.Config.Paths().DataDir; blockstore.HasOldFormat(dir) {
-		outdated = append(outdated, fmt.Sprintf("%s has an earlier format: the next start or `%s block convert` "+
-			"converts it, after which the earlier release cannot open it", dir, n.Binary.Program.Name))
-	}
 	return &ConfigReport{
 		OK: true, ChainID: files.Genesis.ChainID, Config: files.Config, Comparison: others,
-		Warnings: append(n.Binary.configWarnings(files), slices.Concat(genesisWarnings, outdated)...),
+		Warnings: append(n.Binary.configWarnings(files), slices.Concat(genesisWarnings, conversion, outdated)...),
 	}, nil
 }
 

@@ -7,17 +7,22 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/rs/zerolog"
+
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/fullnode"
+	"github.com/baton-ha/baton/node/internal/pkg/progress"
 	"github.com/baton-ha/baton/node/internal/processor"
+	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 )
 
 // errOldNodeRuns stops a rolling upgrade across a change of format, which could not be rolled back.
-var errOldNodeRuns = errors.New("the running node has an earlier data format, and cannot run beside this release: " +
-	"stop all nodes before you upgrade (see reference/compatibility.md#converting-a-data-directory)")
+var errOldNodeRuns = errors.New("the running node has an earlier data format, and must not run beside this " +
+	"release: stop all nodes before you upgrade (see reference/compatibility.md#converting-a-data-directory)")
 
 // checkCompatible returns an error if this binary cannot take over the node's data directory, or lacks the application
 // version that its chain runs. An observer may lack that version: it is a node without a vote whose binary contains
@@ -74,4 +79,29 @@ func readChainVersions(ctx context.Context, dataDir string) (versions []string, 
 		versions = append(versions, v.Version)
 	}
 	return versions, processor.WasVoter(r.Election()), nil
+}
+
+// DirCheck returns the check that the node with these files runs before it converts its data directory.
+func (b *Binary) DirCheck(files *config.Node) fullnode.DirCheck {
+	cfg := processor.NewConfig(files)
+	cfg.Apps = b.Apps
+	if files.Config.IsReplica() {
+		return (&replica.Config{Config: cfg.Config}).CheckDir
+	}
+	return cfg.CheckDir
+}
+
+// checkConversion returns an error if the stopped node's data directory has an earlier format, and the node would
+// refuse to convert it. It returns a warning if the node would convert it.
+func (b *Binary) checkConversion(ctx context.Context, files *config.Node) (warnings []string, _ error) {
+	dir := files.Config.Paths().DataDir
+	if !blockstore.HasOldFormat(dir) {
+		return nil, nil
+	}
+	_, err := blockstore.Convert(ctx, blockstore.Options{Dir: dir, Logger: zerolog.Nop()}, blockstore.Conversion{
+		DryRun: true, Check: func(r *blockstore.Reader) error { return b.DirCheck(files)(ctx, r) },
+		Progress: func(text string) { progress.Reportf(ctx, "%s", text) },
+	})
+	return []string{fmt.Sprintf("%s has an earlier format: the next start or `%s block convert` converts it, after "+
+		"which the earlier release cannot open it", dir, b.Name)}, err
 }

@@ -116,7 +116,9 @@ func (s *site) read(name string) []byte {
 	return content
 }
 
-func (s *site) logFile(node string) string { return s.path(strings.ReplaceAll(node, "/", "-") + ".log") }
+func (s *site) logFile(node string) string {
+	return s.path(strings.ReplaceAll(node, "/", "-") + ".log")
+}
 
 // config returns the config file of a node of the fixture's cluster, or of the node in the directory CLUSTER/NODE.
 func config(node string) string {

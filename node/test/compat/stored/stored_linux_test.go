@@ -3,7 +3,6 @@ package stored
 import (
 	"archive/zip"
 	"bytes"
-	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -51,6 +50,7 @@ func TestStoredDataOpens(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
+	t.Parallel()
 	program := buildNotes(t, ".", "./notes")
 	files, err := filepath.Glob("testdata/format-*.zip")
 	if err != nil || len(files) < 2 {
@@ -66,10 +66,6 @@ func TestStoredDataOpens(t *testing.T) {
 			t.Run("recovery", func(t *testing.T) { unpack(t, file, program).testRecovery() })
 		})
 	}
-	t.Run("checks before a conversion", func(t *testing.T) {
-		t.Parallel()
-		unpack(t, "testdata/format-7-6d8a5e8f.zip", program).testRefusals()
-	})
 }
 
 // testCluster starts the nodes on their directories, and continues the chain.
@@ -292,54 +288,4 @@ func (f fixture) testRecovery() {
 		chainID)
 	f.start("node3")
 	f.checkBlocks("node3", f.Height)
-}
-
-// testRefusals checks that nothing but a conversion changes an old directory, and only after its checks have passed.
-func (f fixture) testRefusals() {
-	before := f.checksums("cluster")
-	for _, command := range []string{"block verify", "block export --out x", "recover show"} {
-		f.mustFail("`block convert`", "%s --config %s", command, config("node1"))
-	}
-	f.mustFail("`block convert`", "recover start --config %s --chain-id %s --from cluster/node2/data", config("node1"),
-		chainID)
-
-	starts := []string{"run", "block convert", "recover start --lost node2,node3 --chain-id " + chainID}
-	// Each of these configs differs from the config of node1 in one respect.
-	f.run("init --out other --chain-id %s --nodes 1", chainID)
-	f.run("key new --out wrong.key.json")
-	for name, tc := range map[string]struct{ set, want string }{
-		"key":     {"keys.processor ../../wrong.key.json", "the chain's key is"},
-		"genesis": {"genesis_file ../../other/genesis.json", "genesis"},
-	} {
-		file := "cluster/node1/" + name + ".json"
-		must(f.t, os.WriteFile(f.path(file), f.read(config("node1")), 0o600))
-		f.run("config set --force --config %s %s", file, tc.set)
-		for _, command := range starts {
-			f.mustFail(tc.want, "%s --config %s", command, file)
-		}
-	}
-	f.run("config set --force --config %s data_dir ../node1/data", config(indexer))
-	f.mustFail("belongs to a processor", "run --config %s", config(indexer))
-	f.run("config set --force --config %s data_dir ../node1/data", config("node2"))
-	f.mustFail("belongs to another node", "run --config %s", config("node2"))
-	f.program = buildNotes(f.t, ".", "./notes", "-ldflags=-X main.version=notes-2")
-	for _, command := range starts {
-		f.mustFail("requires version notes-1", "%s --config %s", command, config("node1"))
-	}
-
-	if after := f.checksums("cluster"); !maps.Equal(before, after) {
-		f.t.Errorf("the data directories have changed:\n%x\n%x", before, after)
-	}
-}
-
-// checksums returns the hash of each file in the data directories below dir.
-func (f fixture) checksums(dir string) map[string][sha256.Size]byte {
-	f.t.Helper()
-	names, err := fs.Glob(os.DirFS(f.dir), dir+"/*/data/*")
-	must(f.t, err)
-	sums := map[string][sha256.Size]byte{}
-	for _, name := range names {
-		sums[name] = sha256.Sum256(f.read(name))
-	}
-	return sums
 }
