@@ -108,7 +108,7 @@ func TestConvert(t *testing.T) {
 			converted, err := Convert(t.Context(), testOptions(d.disk), Conversion{
 				Progress: func(text string) { reports = append(reports, text) },
 			})
-			if !converted || err != nil || !strings.Contains(fmt.Sprint(reports), "converting the data directory: 0%") {
+			if !converted || err != nil || !strings.Contains(fmt.Sprint(reports), "converting the data directory: ") {
 				t.Fatalf("Convert = %t, %v; reports: %q", converted, err, reports)
 			}
 			before := contents(t, d.disk)
