@@ -59,6 +59,16 @@ func TestVerify(t *testing.T) {
 	}
 }
 
+// A node reports that it is ready only after it has converted its data directory, which can take hours. The watchdog
+// does not run before that report either.
+func TestStartHasNoTimeout(t *testing.T) {
+	for _, setting := range []string{"Type=notify", "TimeoutStartSec=infinity"} {
+		if !strings.Contains(read(t, "baton.service"), "\n"+setting+"\n") {
+			t.Errorf("baton.service lacks %s", setting)
+		}
+	}
+}
+
 // The thresholds are systemd exposure levels, from 0 to 100. The backup unit's is higher because it runs as root and
 // needs access to the backup store.
 func TestSecurity(t *testing.T) {
