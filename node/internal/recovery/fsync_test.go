@@ -26,7 +26,7 @@ func TestKeepWaitsForSync(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close() //nolint:errcheck // the store has failed
-	a := &Agent{store: store, client: &client{}}
+	a := &Agent{dir: store, store: store, client: &client{}}
 	a.stored.Store(&keyList{})
 	for _, fails := range []bool{false, true} {
 		broken.Store(fails)

@@ -11,4 +11,6 @@
 // The chain contains a key rotation, and every unusual value that the release accepted. One processor was killed.
 //
 // Never replace an archive. After a release has changed what it stores, add one with `make fixture`.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package stored
