@@ -209,7 +209,8 @@ func (c *converter) check(ctx context.Context, r *Reader) error {
 }
 
 // unconvertibleHint is the advice for a corrupt directory in an earlier format.
-const unconvertibleHint = "use the release that wrote it to repair it or to export its blocks, or " + ReinitHint
+const unconvertibleHint = "use the release that wrote it to repair it or to export its blocks, or start the other " +
+	"nodes and " + ReinitHint
 
 // rewrite carries out steps 2 to 5 in the locked directory.
 func (c *converter) rewrite(ctx context.Context) error {

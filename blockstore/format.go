@@ -78,5 +78,6 @@ func checkFormatVersion(format uint64) error {
 	if format > convertingOffset {
 		problem = "its conversion has not finished"
 	}
-	return fmt.Errorf("%w: %s: start its node, or run `block convert` on it", ErrOldFormat, problem)
+	return fmt.Errorf("%w: %s: run `block convert --data-dir DIR --genesis FILE`, which cannot be undone",
+		ErrOldFormat, problem)
 }

@@ -15,8 +15,8 @@ func TestUnsupportedFormatIsNotTouched(t *testing.T) {
 		"10\n":   "it has format 10, but this binary supports only formats 7 to 9: use the release that wrote",
 		"1010\n": "it has format 10, but this binary supports only formats 7 to 9: use the release that wrote",
 		"6\n":    "it has format 6, but this binary supports only formats 7 to 9: use the release that wrote",
-		"7\n":    "it has format 7, but this binary uses format 9: start its node, or run `block convert` on it",
-		"1009\n": "its conversion has not finished: start its node, or run `block convert` on it",
+		"7\n":    "it has format 7, but this binary uses format 9: run `block convert --data-dir",
+		"1009\n": "its conversion has not finished: run `block convert --data-dir",
 		"x\n":    `file format contains "x\n", want a number such as 9`,
 		"":       `file format contains ""`,
 	} {

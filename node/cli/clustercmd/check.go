@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -89,7 +90,7 @@ func (c *nodeCheck) await(cmd *cobra.Command, id, field string, test func(*api.C
 
 func (c *nodeCheck) checkStop(cmd *cobra.Command) error {
 	view, err := c.await(cmd, c.stop, "may_stop", func(view *api.Cluster, id string) error {
-		if err := health.CheckStop(view, id); err != nil {
+		if err := cmp.Or(c.admin.CheckRollingUpgrade(id), health.CheckStop(view, id)); err != nil {
 			return err
 		}
 		return c.admin.CheckRestart(cmd.Context(), id)

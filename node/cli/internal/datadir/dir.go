@@ -29,15 +29,14 @@ func (d Dir) openOffline(ctx context.Context) (*blockstore.Reader, error) {
 	return blockstore.OpenReader(nil, d.Path)
 }
 
-// storedGenesisHash returns the hash of block 0 in r. It returns an error if that block does not match the genesis
-// file.
-func (d Dir) storedGenesisHash(r *blockstore.Reader) (block.Hash, error) {
+// checkGenesis returns an error unless block 0 in r matches the genesis file.
+func (d Dir) checkGenesis(r *blockstore.Reader) error {
 	if r.Empty() {
-		return block.Hash{}, errors.New("the data directory contains no chain")
+		return errors.New("the data directory contains no chain")
 	}
 	stored, err := r.Block(0)
 	if err != nil {
-		return block.Hash{}, err
+		return err
 	}
 	have := stored.Hash()
 	want, err := d.Binary.GenesisHash(d.Genesis, r)
@@ -45,7 +44,7 @@ func (d Dir) storedGenesisHash(r *blockstore.Reader) (block.Hash, error) {
 		err = fmt.Errorf("the data directory belongs to another chain: the stored genesis hash is %s, but the "+
 			"genesis file has the hash %s", have, want)
 	}
-	return have, err
+	return err
 }
 
 // Signers returns the processor keys recorded in r. It ignores read errors: if corruption hides a key, the blocks

@@ -78,7 +78,7 @@ func (d Dir) exportOffline(
 		return s, err
 	}
 	defer func() { err = errors.Join(err, reader.Close()) }()
-	if _, err := d.storedGenesisHash(reader); err != nil {
+	if err := d.checkGenesis(reader); err != nil {
 		return s, fmt.Errorf("%s: %w", d.Path, err)
 	}
 	buf := bufio.NewWriterSize(f, 1<<20)

@@ -22,7 +22,17 @@ import (
 
 // errOldNodeRuns stops a rolling upgrade across a change of format, which could not be rolled back.
 var errOldNodeRuns = errors.New("the running node has an earlier data format, and must not run beside this " +
-	"release: stop all nodes before you upgrade (see reference/compatibility.md#converting-a-data-directory)")
+	"release: stop all nodes before you upgrade, as the changelog describes under \"Upgrading\"")
+
+// CheckRollingUpgrade returns an error if id is the local node, and its data directory has an earlier format. The
+// members of such a release also report their health differently, so check this before their reports.
+func (n *Node) CheckRollingUpgrade(id string) error {
+	cfg, err := n.Binary.Load(n.ConfigFile)
+	if err == nil && cfg.ID == id && blockstore.HasOldFormat(cfg.Paths().DataDir) {
+		return errOldNodeRuns
+	}
+	return nil // [Node.CheckRestart] reports an invalid config
+}
 
 // checkCompatible returns an error if this binary cannot take over the node's data directory, or lacks the application
 // version that its chain runs. An observer may lack that version: it is a node without a vote whose binary contains
@@ -102,6 +112,6 @@ func (b *Binary) checkConversion(ctx context.Context, files *config.Node) (warni
 		DryRun: true, Check: func(r *blockstore.Reader) error { return b.DirCheck(files)(ctx, r) },
 		Progress: func(text string) { progress.Reportf(ctx, "%s", text) },
 	})
-	return []string{fmt.Sprintf("%s has an earlier format: the next start or `%s block convert` converts it, after "+
-		"which the earlier release cannot open it", dir, b.Name)}, err
+	return []string{fmt.Sprintf("%s has an earlier format: the next start or `%s block convert` converts it for good, "+
+		"so first stop every node that still runs the earlier release", dir, b.Name)}, err
 }

@@ -22,10 +22,10 @@ func TestChecksBeforeConversion(t *testing.T) {
 	before, node1 := f.checksums(), config("node1")
 
 	for _, command := range []string{"block verify", "block export --out x", "recover show"} {
-		f.mustFail("`block convert`", "%s --config %s", command, node1)
+		f.mustFail("run `block convert", "%s --config %s", command, node1)
 	}
 	const recoverStart = "recover start --chain-id " + chainID
-	f.mustFail("`block convert`", "%s --config %s --from cluster/node2/data", recoverStart, node1)
+	f.mustFail("run `block convert", "%s --config %s --from cluster/node2/data", recoverStart, node1)
 	f.mustFail("recovery refused", "%s --config %s", recoverStart, node1) // the other members do not respond
 	if out := f.run("config check --local --json --config %s", node1); !strings.Contains(out, "earlier format") {
 		t.Errorf("config check does not announce the conversion: %s", out)
@@ -64,6 +64,9 @@ func TestChecksBeforeConversion(t *testing.T) {
 	if after := f.checksums(); !maps.Equal(before, after) {
 		t.Fatalf("the data directories have changed:\n%x\n%x", before, after)
 	}
+
+	f.mustFail("belongs to another chain", "block convert --force --data-dir cluster/node1/data --genesis other/genesis.json")
+	f.mustFail("is not a data directory", "block convert --data-dir cluster/node1 --genesis cluster/genesis.json")
 
 	// A binary that has dropped the chain's old version can still get at the blocks.
 	f.run("block convert --force --config %s", node1)

@@ -83,6 +83,12 @@ func (f fixture) testCluster() {
 		f.t.Errorf("no fixture has the current format %s: commit, and run `make fixture`", format)
 	}
 
+	// A running node with an earlier format must not be restarted on its own.
+	formatFile := f.path("cluster/node1/data/format")
+	must(f.t, os.WriteFile(formatFile, []byte("7\n"), 0o600))
+	f.mustFail("stop all nodes", "check --stop node1 --config %s", config("node1"))
+	must(f.t, os.WriteFile(formatFile, []byte(format+"\n"), 0o600))
+
 	// A new index and a new member must be able to take in every old block too.
 	f.stop(indexer, "node3")
 	f.run("block verify --config %s", config("node3"))
