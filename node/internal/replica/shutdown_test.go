@@ -93,7 +93,9 @@ func TestHAProxyHidesARollingRestart(t *testing.T) {
 	}
 	// On a busy machine, a healthy node can fail a few checks. TestHAProxyKeepsRequestsOfADrainingReplica shows that
 	// a draining node is not marked down with the original setting.
-	patient := func(text, _ string) string { return strings.Replace(text, "fall 2", "fall 99", 1) }
+	patient := func(text, _ string) string {
+		return strings.Replace(text, "fall 2", "fall 99", 1) + "    stats uri /haproxy\n"
+	}
 	addr := func(i int) string { return strings.TrimPrefix(w.URL(i), "http://") }
 	haproxy := balancers["haproxy"]
 	urls := []string{
@@ -103,8 +105,9 @@ func TestHAProxyHidesARollingRestart(t *testing.T) {
 			return patient(text, dir) + "    server third " + addr(2) + "\n"
 		}, haproxy.command...),
 	}
-	for _, url := range urls {
-		w.until("the balancer serves", func() bool { return serves(url) })
+	// Until a server has passed its first check, a single failure marks it down, whatever the value of fall.
+	for i, servers := range []int{len(replicas), processors} {
+		w.until("HAProxy has checked every server", func() bool { return countCheckedServers(urls[i]) == servers })
 	}
 
 	var done atomic.Bool
@@ -142,6 +145,18 @@ func TestHAProxyHidesARollingRestart(t *testing.T) {
 		awaitPayments()
 	}
 	t.Logf("%d payments", paid.Load())
+}
+
+// countCheckedServers returns the number of servers that have passed their latest check, according to the statistics of
+// the HAProxy at url.
+func countCheckedServers(url string) int {
+	resp, err := http.Get(url + "/haproxy;csv") //nolint:noctx // this test's own server
+	if err != nil {
+		return 0
+	}
+	defer resp.Body.Close() //nolint:errcheck // only read from
+	text, _ := io.ReadAll(resp.Body)
+	return strings.Count(string(text), "L7OK,")
 }
 
 // respondingNode returns the ID of the node to which the balancer at url sends a request, or "" if the request fails.
