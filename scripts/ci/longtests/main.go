@@ -3,11 +3,14 @@
 //
 //	go test -run "$(go run ./scripts/ci/longtests raftify config)" ./raftify ./config
 //
+// With -shards N, it divides the tests among N patterns, and prints one per line.
+//
 // A test is selected if it refers to testing.Short, directly or through other declarations in the package's test files.
 // References are matched by name alone, which may select a few more tests than necessary.
 package main
 
 import (
+	"flag"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -22,8 +25,10 @@ import (
 var testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
 
 func main() {
+	shards := flag.Int("shards", 1, "number of patterns to print")
+	flag.Parse()
 	var all []string
-	for _, dir := range os.Args[1:] {
+	for _, dir := range flag.Args() {
 		tests, err := longTests(os.DirFS(dir))
 		if err != nil {
 			fmt.Fprintf(os.Stderr, "longtests: %s: %v\n", dir, err)
@@ -31,7 +36,20 @@ func main() {
 		}
 		all = append(all, tests...)
 	}
-	fmt.Printf("^(%s)$\n", strings.Join(all, "|"))
+	fmt.Println(strings.Join(patterns(all, *shards), "\n"))
+}
+
+// patterns divides tests among n patterns. It deals them out in turn, because similar names take similar times.
+func patterns(tests []string, n int) []string {
+	shards := make([][]string, n)
+	for i, test := range tests {
+		shards[i%n] = append(shards[i%n], test)
+	}
+	var out []string
+	for _, shard := range shards {
+		out = append(out, "^("+strings.Join(shard, "|")+")$")
+	}
+	return out
 }
 
 // longTests returns the sorted names of the tests in dir that depend on testing.Short.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -26,5 +27,12 @@ func TestSelection(t *testing.T) {
 		if err != nil || strings.Join(got, " ") != c.want {
 			t.Errorf("%s: got %v, %v; want %s", c.name, got, err, c.want)
 		}
+	}
+}
+
+func TestEachTestIsInOneShard(t *testing.T) {
+	got, want := patterns([]string{"TestA", "TestB", "TestC"}, 2), []string{"^(TestA|TestC)$", "^(TestB)$"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
