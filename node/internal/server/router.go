@@ -241,7 +241,9 @@ var responseOptions = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsontext.Escap
 
 // appendJSONLine appends the JSON of v and a newline to buf.
 func appendJSONLine(buf *bytes.Buffer, v any) error {
-	err := jsonv2.MarshalWrite(buf, v, responseOptions)
+	text, err := jsonv2.Marshal(v, responseOptions)
+	buf.Grow(len(text) + 1) // at once, because the memory limits count a buffer's capacity
+	buf.Write(text)
 	buf.WriteByte('\n')
 	return err
 }
