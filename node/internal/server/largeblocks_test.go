@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/pkg/apierror"
@@ -57,8 +58,15 @@ func TestUnreadBlocksCostNothing(t *testing.T) {
 		}
 		slow = append(slow, resp)
 	}
-	if held := liveBytes() - before; held > readers*size/2 {
-		t.Errorf("%d readers of %d bytes hold %d bytes", readers, size, held)
+	// Until the sockets' buffers are full, the server still reloads blocks, and their garbage would count too.
+	for deadline := time.Now().Add(10 * time.Second); ; {
+		held := liveBytes() - before
+		if held <= readers*size/2 {
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("%d readers of %d bytes hold %d bytes", readers, size, held)
+		}
 	}
 	wantServed(t, base)
 	for i, resp := range slow {
