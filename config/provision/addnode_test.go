@@ -52,6 +52,12 @@ func TestJoin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if _, err := baton.Open(res.Config); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("without a certificate of its own: got %v, want os.ErrNotExist", err)
+	}
+	if _, err := newCA(t).WriteCertificate(node4.Out, []string{node4.Host}); err != nil {
+		t.Fatal(err)
+	}
 	n, err := baton.Open(res.Config)
 	if err != nil {
 		t.Fatal(err)
@@ -129,7 +135,7 @@ func TestJoinPorts(t *testing.T) {
 // Each machine at a second site must know the other two, because any of them may form the new cluster.
 func TestJoinSeveralNodes(t *testing.T) {
 	dir := t.TempDir()
-	if _, err := Init(baton, InitOptions{Out: dir, Hosts: []string{"a", "b", "c"}}); err != nil {
+	if _, err := Init(baton, InitOptions{Out: dir, Hosts: []string{"a", "b", "c"}, Insecure: true}); err != nil {
 		t.Fatal(err)
 	}
 	opts := JoinOptions{Template: filepath.Join(dir, "node1", "config.json"), Nodes: []NodeSpec{
@@ -224,9 +230,6 @@ func TestJoinRefusesLoopbackMembers(t *testing.T) {
 		move, err := PlanMove(baton, base, "192.0.2.1")
 		if err != nil {
 			t.Fatal(err)
-		}
-		if !strings.Contains(strings.Join(move.Notes, ""), "api.listen") {
-			t.Errorf("%s: no note says that the API leaves loopback: %q", loopback, move.Notes)
 		}
 		if err = move.Write(); err == nil {
 			_, err = joinOne(base, remote, true)

@@ -2,6 +2,7 @@ package provision
 
 import (
 	"crypto/sha256"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -53,6 +54,9 @@ func dump(t *testing.T, dir string) string {
 			return nil
 		}
 		data, err := os.ReadFile(path)
+		if pemBlock, _ := pem.Decode(data); pemBlock != nil { // its key does not come from the fixed source
+			data = []byte(pemBlock.Type + "\n")
+		}
 		out.Write(data)
 		return err
 	})
@@ -182,7 +186,7 @@ func TestInitSystemd(t *testing.T) {
 	if err := os.RemoveAll(out); err != nil {
 		t.Fatal(err)
 	}
-	for _, key := range []string{"node.json", "processor.json"} { // CopyFS does not copy modes
+	for _, key := range []string{"node.json", "processor.json", "key.pem"} { // CopyFS does not copy modes
 		if err := os.Chmod(filepath.Join(moved, "keys", key), 0o600); err != nil {
 			t.Fatal(err)
 		}

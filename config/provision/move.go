@@ -49,14 +49,12 @@ func PlanMove(p config.Program, path, host string) (*Move, error) {
 		return nil, fmt.Errorf("%s: editing this file would not change the addresses of %s: check whether "+
 			"environment variables override them", path, c.ID)
 	}
-	if config.IsLoopback(config.HostOf(c.API.Listen)) && !config.IsLoopback(config.HostOf(next.API.Listen)) &&
-		c.API.Auth == "" {
-		m.Notes = append(m.Notes, fmt.Sprintf("api.listen moves from loopback to %s, where anyone who can reach it "+
-			"can read all accounts: see operating/deploy.md#protect-the-api", next.API.Listen))
+	if err := next.CheckExposure(); err != nil {
+		return nil, fmt.Errorf("the node would not start at %s: %w", host, err)
 	}
 	if c.API.TLSCert != "" {
 		m.Notes = append(m.Notes, fmt.Sprintf("the node needs a new certificate, unless %s already covers the address "+
-			"that clients will use: see operating/access.md#issue-a-certificate", c.Paths().TLSCert))
+			"that clients will use: see %s", c.Paths().TLSCert, certificateGuide))
 	}
 	return m, nil
 }

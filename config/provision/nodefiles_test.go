@@ -13,7 +13,9 @@ import (
 // firstNode initializes a cluster for systemd, applies settings to its first node, and returns that node's config file.
 func firstNode(t *testing.T, host string, settings ...string) string {
 	t.Helper()
-	res, err := Init(baton, InitOptions{Out: t.TempDir(), Hosts: []string{host, "10.0.0.2"}, Systemd: true})
+	res, err := Init(baton, InitOptions{
+		Out: t.TempDir(), Hosts: []string{host, "10.0.0.2"}, Systemd: true, Insecure: true,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,6 @@
 package clustercmd
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -36,8 +35,9 @@ func newCheckCmd(p *cmdutil.Program) *cobra.Command {
 			"the other voters if ID has the same problem. check reserves nothing, so two operators who check at\n" +
 			"the same time may both succeed. Check and stop one machine at a time (in Ansible, use serial: 1).\n\n" +
 			"check --stop also fails if the node might not start again, because its files are invalid, its data\n" +
-			"disk has less than 48 MiB free or a disk is failing. On the node's own machine, it also checks the\n" +
-			"listen addresses, and that the installed binary contains the chain's application version.\n\n" +
+			"disk has less than 48 MiB free or a disk is failing. On the node's own machine, the installed\n" +
+			"binary judges the config file, even if the running binary does not know all its keys. It also checks\n" +
+			"the listen addresses, and that it contains the chain's application version.\n\n" +
 			"During an upgrade, check --stop refuses a healthy voter, without waiting, if a voter with another\n" +
 			"release has crashed within the last 10 minutes. If two releases have disagreed about a block in that\n" +
 			"time, it refuses the voters that run the majority's release. To roll back, skip the check: see\n" +
@@ -90,10 +90,7 @@ func (c *nodeCheck) await(cmd *cobra.Command, id, field string, test func(*api.C
 
 func (c *nodeCheck) checkStop(cmd *cobra.Command) error {
 	view, err := c.await(cmd, c.stop, "may_stop", func(view *api.Cluster, id string) error {
-		if err := cmp.Or(c.admin.CheckRollingUpgrade(id), health.CheckStop(view, id)); err != nil {
-			return err
-		}
-		return c.admin.CheckRestart(cmd.Context(), id)
+		return c.admin.CheckStop(cmd.Context(), view, id)
 	})
 	if err != nil {
 		return fmt.Errorf("do not stop %s now: %w%s", c.stop, err, rollbackAdvice(view, err))

@@ -80,23 +80,30 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-func TestConfigCheckWarnsOfOpenListeners(t *testing.T) {
+// The files of `init --hosts` require tokens and TLS, and never start a chain by themselves.
+func TestNetworkedClusterIsProtected(t *testing.T) {
+	clitest.MustContain(t, inNamespaces(t, "protected.sh"), "block 1", "block 2", "block 3")
+}
+
+func TestConfigCheckRefusesOpenListeners(t *testing.T) {
 	_, conf := cluster(t, "--nodes", "1")
 	check := []string{"config", "check", "--local", "--config", conf}
 	if code, _, out := baton(t, check...); code != 0 || strings.Contains(out, "warning") {
 		t.Errorf("on loopback: %s", out)
 	}
 	t.Setenv("BATON_SYNC_LISTEN", "0.0.0.0:7003")
-	mustRemark(t, check, "warning: anyone who reaches sync.listen", "set api.auth", "set api.tls_cert")
+	for _, command := range [][]string{check, {"run", "--no-supervise", "--config", conf}} {
+		clitest.MustContain(t, mustFail(t, command...), "sync.listen", "set api.auth and api.tls_cert", "BATON_INSECURE")
+	}
 	tokens := filepath.Join(filepath.Dir(conf), "tokens")
 	t.Setenv("BATON_API_AUTH", "tokens")
 	clitest.MustContain(t, mustFail(t, "config", "check", "--local", "--config", conf), "api.auth")
 	if err := os.WriteFile(tokens, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, _, out := baton(t, check...); code != 0 || strings.Contains(out, "set api.auth") {
-		t.Errorf("with tokens: %s", out)
-	}
+	clitest.MustContain(t, mustFail(t, check...), "set api.tls_cert, or")
+	t.Setenv("BATON_INSECURE", "true")
+	mustRemark(t, check, "BATON_INSECURE overrides insecure")
 	secret := strings.Fields(mustSucceed(t, "token", "issue", "--name", "shop", "--scopes", "read"))[1]
 	t.Setenv("BATON_KEYS_TOKEN", secret)
 	if out := mustFail(t, "config", "check", "--config", conf); strings.Contains(out, secret) {

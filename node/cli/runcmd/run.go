@@ -88,7 +88,7 @@ func newRunCmd(p *cmdutil.Program) *cobra.Command {
 					return err
 				}
 			}
-			n, err := p.OpenNode(file)
+			n, err := p.LoadForStart(file)
 			if err == nil {
 				err = host.CheckNotRoot(n.Config)
 			}
@@ -291,6 +291,9 @@ func runHaltedNode(
 	p *cmdutil.Program, cmd *cobra.Command, file string, parent *supervise.Parent,
 ) (*config.Node, error) {
 	files, cfg, err := datacmd.OpenRecovery(p, file)
+	if err == nil {
+		err = files.Config.CheckExposure() // the file may have changed since the start
+	}
 	if err != nil {
 		return nil, err
 	}

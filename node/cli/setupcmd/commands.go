@@ -15,9 +15,9 @@ import (
 func AddCommands(root *cobra.Command, p *cmdutil.Program) {
 	cmdutil.AddToGroup(root, cmdutil.GroupGettingStarted,
 		newInitCmd(p), newDevCmd(p),
-		cmdutil.Group("key", "Generate, encrypt and rotate keys",
+		cmdutil.Group("key", "Generate, encrypt and rotate keys, and issue certificates",
 			newKeyNewCmd(p), newKeyShowCmd(p), newKeyEncryptCmd(p), newKeyDecryptCmd(p), newKeyRotateCmd(p),
-			newKeyGrantCmd(p), newKeyExportCmd(p), newKeyBackupCmd(p)),
+			newKeyGrantCmd(p), newKeyExportCmd(p), newKeyBackupCmd(p), newKeyCertCmd(), newKeyCACmd()),
 	)
 	cmdutil.AddToGroup(root, cmdutil.GroupAdministration,
 		cmdutil.Group("config", "Check, read and change a config file",

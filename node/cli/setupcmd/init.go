@@ -31,12 +31,13 @@ func newInitCmd(p *cmdutil.Program) *cobra.Command {
 		Short: "Generate the config files and keys for a new cluster",
 		Long: "init generates all keys for a new cluster, and writes DIR/genesis.json and, for each node I,\n" +
 			"DIR/nodeI/config.json and DIR/nodeI/keys. DIR must be empty or new. Move each node's directory and\n" +
-			"genesis.json to its host, store DIR/roots offline, and delete the rest.\n\n" +
-			"Without --hosts, all nodes run on 127.0.0.1, with their ports ten apart. With --hosts, each node\n" +
-			"uses two TCP ports on its own host: base-port for the other nodes, and base-port+2 for the API.\n\n" +
-			"DIR/node1/data contains a one-time authorization to bootstrap the chain, which the first start\n" +
-			"consumes. A copy made before that start would bootstrap the chain again, so never use one as a\n" +
-			"backup. With --systemd, or if you change node1's data_dir, run `baton bootstrap` instead.\n\n" +
+			"genesis.json to its host, and store DIR/roots offline.\n\n" +
+			"Without --hosts, all nodes run on 127.0.0.1, with their ports ten apart, and the chain starts with\n" +
+			"them. With --hosts, each node uses two TCP ports on its own host: base-port for the other nodes,\n" +
+			"and base-port+2 for the API.\n\n" +
+			"On a network, the API requires TLS and a token, and the chain starts only when you run\n" +
+			"`baton bootstrap`. Each node gets a certificate from a new CA. Clients need DIR/ca.pem, and one of\n" +
+			"client.token, monitor.token and replica.token. Keep DIR/ca.key for `baton key cert`.\n\n" +
 			"A chain that starts without a bridge can never have a bridge or wallet accounts. If you may need\n" +
 			"them, follow bridge/README.md before you start the nodes.",
 		Example: "  baton init --nodes 3 --out cluster --fund $(baton key new --out me.json)=1000000",
@@ -92,6 +93,8 @@ func newInitCmd(p *cmdutil.Program) *cobra.Command {
 	cmdutil.AddRequiredFlag(cmd, &opts.Out, "out", "directory to write, which must be empty or new (required)")
 	f.StringVar(&opts.ChainID, "chain-id", "", "id of the chain (default: baton- and 8 random digits)")
 	f.StringSliceVar(&opts.Hosts, "hosts", nil, "one address or host name for each node: a,b,c"+cmdutil.NATHelp)
+	f.BoolVar(&opts.Insecure, "insecure", false,
+		"with --hosts: use neither tokens nor TLS, so that anyone on the network can read and submit")
 	f.IntVar(&opts.BasePort, "base-port", 7000, "first port")
 	f.StringArrayVar(&fund, "fund", nil,
 		"PUBKEYHEX=AMOUNT[:ASSET]: initial balance of an account, by default of the asset native; may be repeated")
@@ -153,13 +156,21 @@ func parseQuorum(flag, text string) (provision.KofN, error) {
 func formatStartSteps(program config.Program, opts provision.InitOptions, res *provision.InitResult) string {
 	var b strings.Builder
 	if opts.Systemd {
-		b.WriteString("to protect the API, install these files and bootstrap the chain, follow operating/deploy.md " +
-			"in /usr/share/doc/baton\n")
+		b.WriteString("to install these files and bootstrap the chain, follow operating/deploy.md in " +
+			"/usr/share/doc/baton\n")
 	} else {
 		b.WriteString("start the nodes with:\n")
 		for i, path := range res.Configs {
 			fmt.Fprintf(&b, "  %s run --config %s    # %s\n", program, shellquote.Word(path), res.APIURLs[i])
 		}
+		if res.NeedsBootstrap {
+			fmt.Fprintf(&b, "then create the chain, once, on the first node's machine:\n  %s bootstrap --config %s\n",
+				program, shellquote.Word(res.Configs[0]))
+		}
+	}
+	if res.CA != "" {
+		fmt.Fprintf(&b, "clients need the CA and a token:\n  export SSL_CERT_FILE=%s %s=%s\n", shellquote.Word(res.CA),
+			config.EnvName("token"), shellquote.Word(config.FilePrefix+filepath.Join(res.Dir, "client.token")))
 	}
 	if res.Roots != "" {
 		fmt.Fprintf(&b, "move %s to a safe place offline: no node needs the root keys, but you will need them if the "+

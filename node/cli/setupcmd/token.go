@@ -21,8 +21,7 @@ func newTokenIssueCmd() *cobra.Command {
 		Long: "issue generates a bearer token and prints a line for the token file, which stores only the token's\n" +
 			"hash. With --out, it writes the token to a new file with mode 0600; otherwise it prints the token\n" +
 			"too. Add the line to the token file on each node, and reload the node. To revoke the token, remove\n" +
-			"the line. The API is open to everyone until the config refers to the token file: `baton config set\n" +
-			"api.auth tokens`.\n\n" +
+			"the line. The config key api.auth names the token file.\n\n" +
 			"The submit scope allows sending transactions, read allows reading all blocks and accounts, and\n" +
 			"monitor allows reading metrics and member status. `baton tx` needs submit and read, and a replica\n" +
 			"needs all three.",

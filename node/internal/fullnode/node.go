@@ -212,7 +212,8 @@ func (n *Node) NewSyncClient(genesis block.Hash, peers fastsync.PeerList) *fasts
 	return fastsync.NewClient(fastsync.ClientConfig{
 		ChainID: n.cfg.Genesis.ChainID, Genesis: genesis, Signers: n,
 		Trusted: fastsync.TrustedBlockFromPin(n.cfg.Sync.Pin),
-		Cluster: n, Peers: peers, Net: n.cfg.Machine.Net, Token: n.cfg.Token, Logger: n.Logger("sync"),
+		Cluster: n, Peers: peers, Net: n.cfg.Machine.Net, Token: n.cfg.Token, RootCAs: n.cfg.RootCAs,
+		Logger: n.Logger("sync"),
 	})
 }
 

@@ -34,7 +34,7 @@ func NewConfig(files *config.Node) Config {
 	cfg.Sections = c.Sections()
 	cfg.API.Certificate = files.TLS
 	cfg.API.ValidTokens = files.Tokens
-	cfg.Token = files.Token
+	cfg.Token, cfg.RootCAs = files.Token, files.RootCAs
 
 	cfg.NodeKey = files.NodeKey
 	cfg.Listen = c.Listen

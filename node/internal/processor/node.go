@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/cluster"
@@ -161,15 +162,21 @@ func (c Config) CheckDir(ctx context.Context, r *blockstore.Reader) error {
 // CheckRestart returns the error with which [New] would refuse cfg on this running node's chain, because of its
 // settings, its keys or its genesis file. It changes nothing.
 func (n *Node) CheckRestart(cfg Config) error {
-	next, err := load(cfg)
-	if err != nil {
-		return err
-	}
 	if err := n.CheckChain(&cfg.Config); err != nil {
 		return err
 	}
 	st := n.finals.State()
-	return next.keys.CheckConfiguredKey(st.Signers(), st.Height())
+	return cfg.CheckKeys(st.Signers(), st.Height())
+}
+
+// CheckKeys returns the error with which [New] would refuse c because of its settings or its keys, on a chain that has
+// these signers at this height. It changes nothing.
+func (c Config) CheckKeys(signers block.Signers, height block.Height) error {
+	n, err := load(c)
+	if err != nil {
+		return err
+	}
+	return n.keys.CheckConfiguredKey(signers, height)
 }
 
 // Run runs the node until ctx is canceled. It then transfers leadership, finishes the requests that it has accepted,

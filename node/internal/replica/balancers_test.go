@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,9 +23,22 @@ import (
 	"github.com/baton-ha/baton/node/client"
 )
 
-// startBalancer runs a load balancer with its config file from scripts/balancers, and returns its URL. fill adapts the
-// file to this machine.
+// tlsSettings matches everything in the balancers' config files that enables TLS.
+var tlsSettings = regexp.MustCompile(`(?m)^ +(default-server ssl|ssl_|proxy_ssl_).*\n| ssl crt .*| ssl\b`)
+
+// startBalancer is like [runBalancer], but without TLS on either side. It returns the balancer's URL.
 func startBalancer(t *testing.T, file string, replicas [2]string, host string, fill func(text, dir string) string,
+	command ...string,
+) string {
+	t.Helper()
+	return "http://" + runBalancer(t, file, replicas, host, func(text, dir string) string {
+		return fill(strings.Replace(tlsSettings.ReplaceAllString(text, ""), "https://", "http://", 1), dir)
+	}, command...)
+}
+
+// runBalancer runs a load balancer with its config file from scripts/balancers, and returns its address. fill adapts
+// the file to this machine.
+func runBalancer(t *testing.T, file string, replicas [2]string, host string, fill func(text, dir string) string,
 	command ...string,
 ) string {
 	t.Helper()
@@ -57,7 +71,7 @@ func startBalancer(t *testing.T, file string, replicas [2]string, host string, f
 			t.Logf("%s: %s", command[0], out.String())
 		}
 	})
-	return "http://" + addr
+	return addr
 }
 
 var balancers = map[string]struct {

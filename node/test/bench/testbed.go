@@ -160,12 +160,19 @@ func (t *testbed) startBaton(ctx context.Context, name, binary string) error {
 	if err != nil {
 		return err
 	}
-	s, err := t.addBaton(name, binary, provision.InitOptions{Out: t.path(name), Fund: funds(), Hosts: hosts})
+	s, err := t.addBaton(name, binary, provision.InitOptions{
+		Out: t.path(name), Fund: funds(), Hosts: hosts, Insecure: len(hosts) > 0, // like the peers that we compare with
+	})
 	if err != nil {
 		return err
 	}
 	for _, n := range s.Nodes {
 		n.Env = t.env
+	}
+	if len(hosts) > 0 {
+		if err := prepareNetworkedCluster(s); err != nil {
+			return err
+		}
 	}
 	if t.electionTimeout > 0 {
 		for _, n := range s.Nodes {
@@ -175,6 +182,21 @@ func (t *testbed) startBaton(ctx context.Context, name, binary string) error {
 		}
 	}
 	return t.start(ctx, s)
+}
+
+// prepareNetworkedCluster permits the bootstrap, and moves the key "insecure" from the configs to the environment,
+// because the binary of --before may not know it.
+func prepareNetworkedCluster(s *system) error {
+	var errs []error
+	for _, n := range s.Nodes {
+		n.Env = append(slices.Clone(n.Env), config.EnvName("insecure")+"=true")
+		errs = append(errs, config.Program{}.Edit(n.Config, func(c *config.Config) error {
+			c.Reset("insecure")
+			return nil
+		}, nil))
+	}
+	data := filepath.Join(filepath.Dir(s.Nodes[0].Config), config.DefaultDataDir)
+	return errors.Join(append(errs, provision.PermitBootstrap(data))...)
 }
 
 func (t *testbed) start(ctx context.Context, s *system) error {

@@ -149,7 +149,31 @@ func TestNeighbouringReleases(t *testing.T) {
 	}
 	source := referenceSource(t)
 	older, newer := build(t, source, "older"), build(t, repository, "newer")
+	t.Run("on loopback", func(t *testing.T) { rollUnderLoad(t, older, newer) })
+	t.Run("with an open API", func(t *testing.T) { rollOpenCluster(t, older, newer) })
+}
 
+// rollOpenCluster runs testdata/opencluster.sh in new network and PID namespaces.
+func rollOpenCluster(t *testing.T, older, newer string) {
+	t.Helper()
+	unshare := []string{"--net", "--pid", "--fork", "--kill-child"}
+	if exec.CommandContext(t.Context(), "unshare", append(unshare, "ip", "link")...).Run() != nil {
+		t.Skip("needs root, namespaces and iproute2")
+	}
+	script, err := filepath.Abs("testdata/opencluster.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), "unshare", append(unshare, "bash", "-eu", script)...)
+	cmd.Dir = t.TempDir()
+	cmd.Env = append(os.Environ(), "OLDER="+older, "NEWER="+newer)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
+func rollUnderLoad(t *testing.T, older, newer string) {
+	t.Helper()
 	const payers = 4
 	fund := map[string]map[string]string{}
 	keys := make([]ed25519.PrivateKey, payers+1) // the last account is the receiver

@@ -61,22 +61,8 @@ func chapter(file, heading string) ([]block, error) {
 	return blocks, err
 }
 
-// plainCluster returns the blocks that start the deployment guide's cluster without TLS or tokens, which is the setup
-// that the examples in most other guides use.
-func plainCluster() ([]block, error) {
-	const guide = "operating/deploy.md"
-	files, errFiles := chapter(guide, "Write the files")
-	begin, errBegin := chapter(guide, "Bootstrap the chain")
-	payments, errPayments := chapter(guide, "Send a payment")
-	if err := errors.Join(errFiles, errBegin, errPayments); err != nil {
-		return nil, err
-	}
-	credentials := regexp.MustCompile(`(?m)^export SSL_CERT_FILE=.*\n`)
-	for i, b := range payments {
-		payments[i].script = strings.ReplaceAll(credentials.ReplaceAllString(b.script, ""), "https://", "http://")
-	}
-	return slices.Concat(files, begin, payments), nil
-}
+// deployment returns the blocks that start the deployment guide's cluster.
+func deployment() ([]block, error) { return readGuide("operating/deploy.md") }
 
 // firstMissingLine returns the first line of want that is absent from got or out of order, or "" if all lines match.
 func firstMissingLine(want, got string) string {

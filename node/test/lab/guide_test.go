@@ -30,6 +30,16 @@ type step struct {
 	lab []string
 }
 
+// These scripts let baton and curl use the API on every machine. A guide's blocks must supply their own credentials.
+const (
+	shareCredentials = `mkdir /mnt/backup/.client && cp cluster/ca.pem cluster/replica.token /mnt/backup/.client/
+printf 'cacert /mnt/backup/.client/ca.pem\noauth2-bearer %s\n' "$(cat cluster/replica.token)" >/mnt/backup/.client/.curlrc
+`
+	useCredentials = `export CURL_HOME=/mnt/backup/.client
+export SSL_CERT_FILE=$CURL_HOME/ca.pem BATON_TOKEN=file:$CURL_HOME/replica.token
+`
+)
+
 // readScenario returns the steps of a file in testdata.
 func readScenario(t *testing.T, file string) (steps []step) {
 	t.Helper()
@@ -39,6 +49,7 @@ func readScenario(t *testing.T, file string) (steps []step) {
 	}
 	aliases := map[string]string{}
 	var replacements []string
+	setup := "" // precedes the scenario's own commands
 	add := func(b block) {
 		var machines []string
 		for _, name := range b.on {
@@ -56,7 +67,7 @@ func readScenario(t *testing.T, file string) (steps []step) {
 		case line[0] == '\t':
 			steps[len(steps)-1].script += line[1:] + "\n"
 		case verb == "on":
-			add(block{location: place, on: strings.Split(rest, ", ")})
+			add(block{location: place, on: strings.Split(rest, ", "), script: setup})
 		case verb == "lab":
 			steps = append(steps, step{lab: strings.Fields(rest)})
 		case verb == "alias":
@@ -72,13 +83,14 @@ func readScenario(t *testing.T, file string) (steps []step) {
 			clear(aliases)
 			replacements = nil
 		case verb == "start":
-			blocks, err := plainCluster()
+			blocks, err := deployment()
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, b := range blocks {
+			for _, b := range append(blocks, block{location: place, on: []string{"admin"}, script: shareCredentials}) {
 				add(b)
 			}
+			setup = useCredentials
 		case verb == "follow":
 			for _, b := range followed(t, strings.Split(rest, ": ")) {
 				b.script = strings.NewReplacer(replacements...).Replace(b.script)

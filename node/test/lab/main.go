@@ -12,7 +12,7 @@
 // and the checks. TestGuide runs each scenario on fresh machines, and every chapter that contains commands must be
 // covered by a scenario. A machine boots when it is first used. Scenarios use these commands:
 //
-//	start                    start the deployment guide's cluster, without TLS or tokens
+//	start                    start the deployment guide's cluster, and give the scenario's own commands a token
 //	follow FILE: HEADING     run a chapter's code blocks; append ": 2-3" to run only those blocks
 //	on MACHINE, ...          run the indented lines below; a line that starts with > is expected output
 //	lab ARGUMENTS            run lab.sh
@@ -37,8 +37,8 @@ import (
 )
 
 const welcome = `
-The cluster from node/docs/operating/deploy.md is running on node1 to node3, without TLS or tokens.
-me.json and the root key are on admin.
+The cluster from node/docs/operating/deploy.md is running on node1 to node3.
+me.json is on admin, and its directory "cluster" contains the CA, the tokens and the root key.
 
   node/test/lab/lab.sh on node1      open a root shell; try baton status
   node/test/lab/lab.sh cut node2     cut the power; wipe also erases the disk, and unplug disconnects the network
@@ -62,7 +62,7 @@ func start(ctx context.Context, args []string) error {
 	if slices.ContainsFunc([]string{"admin", "node1", "node2", "node3"}, l.exists) {
 		return errors.New("a lab already exists: remove it with `node/test/lab/lab.sh down`")
 	}
-	blocks, err := plainCluster()
+	blocks, err := deployment()
 	if err == nil {
 		err = l.addFile("baton.deb", args[0])
 	}

@@ -59,7 +59,7 @@ type Diagnosis struct {
 // instead of the user of the node's systemd unit. Failed tests are reported as findings; an error is returned only if
 // the node's files are invalid.
 func Diagnose(ctx context.Context, n *operator.Node, user string) (*Diagnosis, error) {
-	files, err := n.Binary.OpenNode(n.ConfigFile)
+	files, err := n.Binary.LoadForStart(n.ConfigFile)
 	if err != nil {
 		return nil, err
 	}

@@ -85,6 +85,21 @@ func (b *Binary) OpenLoadedNode(file string, cfg *config.Config) (*config.Node, 
 	return n, nil
 }
 
+// LoadForStart is [Binary.OpenForStart] for a config that is not loaded yet.
+func (b *Binary) LoadForStart(file string) (*config.Node, error) {
+	cfg, err := b.Load(file)
+	if err != nil {
+		return nil, err
+	}
+	return b.OpenForStart(file, cfg)
+}
+
+// OpenForStart is [Binary.OpenLoadedNode] for a node that will serve clients, so its listeners must also be protected.
+func (b *Binary) OpenForStart(file string, cfg *config.Config) (*config.Node, error) {
+	n, err := b.OpenLoadedNode(file, cfg)
+	return n, errors.Join(err, cfg.CheckExposure())
+}
+
 // OpenGenesis loads the file genesis or, if that is empty, the genesis file that configFile refers to. It returns nil
 // if both are empty.
 func (b *Binary) OpenGenesis(genesis, configFile string) (*chain.Genesis, error) {

@@ -29,7 +29,7 @@ type ConfigReport struct {
 // members. If user is not empty, file access is checked as that user instead of the user of the node's systemd unit.
 // If local is true, no other node is contacted.
 func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*ConfigReport, error) {
-	files, err := n.Binary.OpenNode(n.ConfigFile)
+	files, err := n.Binary.LoadForStart(n.ConfigFile)
 	if err != nil {
 		return nil, err
 	}
@@ -68,26 +68,6 @@ func (n *Node) CheckConfig(ctx context.Context, user string, local bool) (*Confi
 		OK: true, ChainID: files.Genesis.ChainID, Config: files.Config, Comparison: others,
 		Warnings: append(n.Binary.configWarnings(files), slices.Concat(genesisWarnings, conversion, outdated)...),
 	}, nil
-}
-
-// CheckRestart returns an error if id is the local node, and its files, its addresses or this binary would keep it
-// from starting. It returns nil for any other node.
-func (n *Node) CheckRestart(ctx context.Context, id string) error {
-	cfg, err := n.Binary.Load(n.ConfigFile)
-	if err != nil || cfg.ID != id {
-		return err
-	}
-	files, err := n.Binary.OpenLoadedNode(n.ConfigFile, cfg)
-	if err == nil {
-		err = n.Binary.checkCompatible(ctx, files)
-	}
-	if err == nil {
-		_, err = host.CheckAccess(ctx, n.ConfigFile, cfg, "")
-	}
-	if err != nil {
-		return fmt.Errorf("the node would fail to restart: %w", err)
-	}
-	return nil
 }
 
 // configWarnings describes the node's settings that are valid but may be unintended.
@@ -197,6 +177,9 @@ func (b *Binary) checkChange(ctx context.Context, file string, old, next *config
 		return err
 	}
 	var errs []error
+	if old == nil || old.CheckExposure() == nil { // an exposed config may be repaired in several steps
+		errs = append(errs, next.CheckExposure())
+	}
 	if next.Service().Unit != "" && !dryRun { // a config without a unit may be meant for another machine
 		_, err := host.CheckAccess(ctx, file, next, "")
 		errs = append(errs, err)

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 )
 
@@ -178,7 +179,9 @@ func (n *Node) queryUpstream(ctx context.Context, local localHistory) (view *api
 	if err != nil {
 		return nil, false, err
 	}
-	c, err := client.New(files.Config.Upstream, client.Options{Token: files.Token})
+	replica := processor.NewConfig(files)
+	opts := client.Options{HTTP: replica.NewHTTPClient()}
+	c, err := client.New(files.Config.Upstream, opts)
 	if err != nil {
 		return nil, false, err
 	}
@@ -191,7 +194,7 @@ func (n *Node) queryUpstream(ctx context.Context, local localHistory) (view *api
 		case local.unreadable:
 			return &response.report.Cluster, false, nil
 		default:
-			diverged, err = n.lacksTip(ctx, response, files.Token, local)
+			diverged, err = n.lacksTip(ctx, response, opts, local)
 			return &response.report.Cluster, diverged, err
 		}
 	}
@@ -199,8 +202,9 @@ func (n *Node) queryUpstream(ctx context.Context, local localHistory) (view *api
 }
 
 // lacksTip reports whether the processor that sent response lacks the latest block of local.
-func (n *Node) lacksTip(ctx context.Context, response nodeResponse, token string, local localHistory) (bool, error) {
-	c, err := client.New([]string{response.url}, client.Options{Token: token})
+func (n *Node) lacksTip(ctx context.Context, response nodeResponse, opts client.Options, local localHistory,
+) (bool, error) {
+	c, err := client.New([]string{response.url}, opts)
 	if err != nil {
 		return false, err
 	}

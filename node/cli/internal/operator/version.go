@@ -24,14 +24,13 @@ import (
 var errOldNodeRuns = errors.New("the running node has an earlier data format, and must not run beside this " +
 	"release: stop all nodes before you upgrade, as the changelog describes under \"Upgrading\"")
 
-// CheckRollingUpgrade returns an error if id is the local node, and its data directory has an earlier format. The
-// members of such a release also report their health differently, so check this before their reports.
-func (n *Node) CheckRollingUpgrade(id string) error {
-	cfg, err := n.Binary.Load(n.ConfigFile)
-	if err == nil && cfg.ID == id && blockstore.HasOldFormat(cfg.Paths().DataDir) {
+// checkRollingUpgrade returns an error if the node's data directory has an earlier format. The members of such a
+// release also report their health differently, so check this before their reports.
+func checkRollingUpgrade(cfg *config.Config) error {
+	if blockstore.HasOldFormat(cfg.Paths().DataDir) {
 		return errOldNodeRuns
 	}
-	return nil // [Node.CheckRestart] reports an invalid config
+	return nil
 }
 
 // checkCompatible returns an error if this binary cannot take over the node's data directory, or lacks the application

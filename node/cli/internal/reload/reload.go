@@ -68,6 +68,9 @@ func (r *Reloader) Apply(n Node) (adminapi.ReloadResult, error) {
 	none := adminapi.ReloadResult{Changed: []string{}, Restart: []string{}}
 	next, err := r.binary.Open(r.file)
 	if err == nil {
+		err = r.checkExposure(next.Config)
+	}
+	if err == nil {
 		err = host.SyncFiles(r.file, next.Config)
 	}
 	if err != nil {
@@ -130,6 +133,18 @@ func (r *Reloader) Apply(n Node) (adminapi.ReloadResult, error) {
 	return done, nil
 }
 
+// checkExposure returns an error if next would expose the node, either at its next start or right away. A reload can
+// remove the tokens, but the listeners and TLS stay as they are.
+func (r *Reloader) checkExposure(next *config.Config) error {
+	if err := next.CheckExposure(); err != nil {
+		return err
+	}
+	running := *r.files.Config
+	running.API.Auth = next.API.Auth
+	running.Insecure = running.Insecure || next.Insecure
+	return running.CheckExposure()
+}
+
 // applyToProcessor applies the settings that only a processor can change.
 func (r *Reloader) applyToProcessor(n *processor.Node, d *configDiff, next *config.Node) error {
 	cfg := processor.NewConfig(next)
@@ -168,6 +183,7 @@ func (r *Reloader) diffConfig(next *config.Node) *configDiff {
 		"keys.app":       !bytes.Equal(next.AppKey, r.files.AppKey),
 		"keys.processor": !bytes.Equal(next.ProcessorKey, r.files.ProcessorKey),
 		"keys.token":     next.Token != r.files.Token,
+		"api.ca_file":    !next.RootCAs.Equal(r.files.RootCAs),
 		"api.auth":       !reflect.DeepEqual(next.Tokens, r.files.Tokens),
 		"genesis_file":   !reflect.DeepEqual(next.Genesis, r.files.Genesis),
 	}}

@@ -80,7 +80,7 @@ func (r *Reloader) metaFiles() []string {
 
 // checkRestart runs the read-only steps of a start with the config cfg, against the chain of the running node n.
 func (r *Reloader) checkRestart(n Node, cfg *config.Config) error {
-	files, err := r.binary.OpenLoadedNode(r.file, cfg)
+	files, err := r.binary.OpenForStart(r.file, cfg)
 	if awaitsUnit(cfg, err) {
 		return nil
 	}

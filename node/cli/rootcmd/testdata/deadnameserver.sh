@@ -18,7 +18,8 @@ while True:
         s.sendto(query[:2] + b"\x81\x80\0\1\0" + bytes([known]) + b"\0\0\0\0" + query[12:end] + record, sender)
 END
 }
-"$B" init --out "$D/c" --hosts n1.test,n2.test,n3.test --fund "$("$B" key new --out "$D/me.json")=10" >/dev/null
+"$B" init --insecure --out "$D/c" --hosts n1.test,n2.test,n3.test --fund "$("$B" key new --out "$D/me.json")=10" >/dev/null
+"$B" bootstrap --config "$D/c/node1/config.json" >/dev/null
 for i in 1 2 3; do
 	"$B" config set --config "$D/c/node$i/config.json" election.timeout 1200ms >/dev/null
 	echo "10.66.0.$i n$i.test" >"$D/hosts$i" # each machine knows its own name
@@ -31,4 +32,5 @@ timeout 60 sh -c 'until "$B" status --api http://10.66.0.1:7002 2>&1 | grep "nod
 serve 10.66.0.53 dead &
 until ss -lnu | grep -q 10.66.0.53:53; do sleep 0.1; done
 serve 10.66.0.54 alive &
-"$B" tx transfer --api http://n1.test:7002 --timeout 2m --key "$D/me.json" --to "$(printf %064x 1)" --amount 1
+"$B" tx transfer --api http://n1.test:7002 --timeout 2m --key "$D/me.json" --to "$(printf %064x 1)" --amount 1 \
+	--idempotency-key "$SRANDOM"

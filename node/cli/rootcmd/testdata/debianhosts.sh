@@ -1,6 +1,7 @@
 # Runs two nodes on machines whose /etc/hosts is that of Debian's installer. B is the program, D a directory.
 mount -t tmpfs tmpfs /run
 "$B" init --nodes 2 --hosts alpha,beta --out "$D/c" >/dev/null
+export SSL_CERT_FILE="$D/c/ca.pem" BATON_TOKEN="file:$D/c/replica.token"
 printf '127.0.0.1 localhost\n127.0.1.1 alpha\n10.9.0.2 beta\n' >"$D/hosts1"
 printf '127.0.0.1 localhost\n127.0.1.1 beta\n10.9.0.1 alpha\n' >"$D/hosts2"
 on() { # on MACHINE COMMAND...
@@ -36,6 +37,7 @@ refuses 'alpha resolves to several addresses' run
 printf '10.9.0.1 alpha\n10.9.0.2 beta\n' >"$D/hosts1"
 echo '10.9.0.2 beta' >>"$D/hosts2"
 refuses 'cannot assign requested address' run
+on 1 "$B" bootstrap --config "$D/c/node1/config.json" >/dev/null
 for i in 1 2; do
 	on $i ip addr add 10.9.0.$i/24 dev eth0
 	on $i "$B" config check --local --config "$D/c/node$i/config.json" >/dev/null
@@ -43,6 +45,6 @@ for i in 1 2; do
 done
 on 1 timeout 120 sh -c 'until "$B" status --config "$D/c/node1/config.json" | grep -o "^[*] node"; do sleep 0.1; done'
 on 1 "$B" block show latest --config "$D/c/node1/config.json"
-on 2 "$B" block show latest --api http://alpha:7002
-on 2 "$B" block show latest --api http://beta:7002
+on 2 "$B" block show latest --api https://alpha:7002
+on 2 "$B" block show latest --api https://beta:7002
 on 1 ss -lntu

@@ -7,13 +7,17 @@ for i in 1 2 3; do
 done >"$D/hosts"
 mount --bind "$D/hosts" /etc/hosts
 "$B" init --out "$D/c" --hosts 10.9.0.1,10.9.0.2,10.9.0.3 --fund "$("$B" key new --out "$D/me.json")=10" >/dev/null
+export SSL_CERT_FILE="$D/c/ca.pem" BATON_TOKEN="file:$D/c/replica.token"
+"$B" bootstrap --config "$D/c/node1/config.json" >/dev/null
 for i in 1 2 3; do
+	"$B" key cert --ca "$D/c" --host api.test --out "$D/c/node$i" >/dev/null
 	"$B" config set --config "$D/c/node$i/config.json" election.timeout 1200ms >/dev/null
 	"$B" run --config "$D/c/node$i/config.json" >"$D/log$i" 2>&1 &
 	pids[i]=$!
 done
 trap 'cat "$D"/log? >&2' ERR
-pay() { "$B" tx transfer --api http://api.test:7002 --timeout 2m --key "$D/me.json" --to "$(printf %064x 1)" --amount 1; }
+pay() { "$B" tx transfer --api https://api.test:7002 --timeout 2m --key "$D/me.json" --to "$(printf %064x 1)" --amount 1 \
+	--idempotency-key "$SRANDOM"; }
 "$B" status --config "$D/c/node1/config.json" --wait 2m >/dev/null
 pay
 

@@ -21,9 +21,11 @@ eventually() {
 }
 says() { baton "${@:2}" 2>&1 | grep -- "$1"; }
 counted() { on "$1" nft list counter inet firewall "$2" | grep -q 'packets [1-9]'; }
-pay() { "$B" tx transfer --api 'http://[fd00::1]:7002' --timeout 2m --key "$D/me.json" --to "$(printf %064x 1)" --amount 1; }
+pay() { "$B" tx transfer --api 'https://[fd00::1]:7002' --timeout 2m --key "$D/me.json" --to "$(printf %064x 1)" --amount 1 \
+	--idempotency-key "$SRANDOM"; }
 
 "$B" init --out "$D/c" --hosts fd00::1,fd00::2,fd00::3=fd00::33 --fund "$("$B" key new --out "$D/me.json")=10" >/dev/null
+export SSL_CERT_FILE="$D/c/ca.pem" BATON_TOKEN="file:$D/c/replica.token"
 listen=([1]=fd00::1 fd00::2 fd00::33)
 for i in 1 2 3; do
 	ip netns add "n$i"
@@ -56,6 +58,7 @@ on 3 nft -f - <<-'END'
 END
 trap 'cat "$D"/log? >&2' ERR
 for i in 1 2 3; do start $i; done
+eventually baton 1 bootstrap
 pay
 eventually says '3 of 3 voters' 1 status
 

@@ -3,6 +3,8 @@ package fastsync
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
@@ -89,6 +91,8 @@ type ClientConfig struct {
 	Net Dialer
 	// Token is an optional bearer token, sent to the peers that have no Peer.Client.
 	Token string
+	// RootCAs are the certificate authorities to trust for those peers. If it is nil, the system's are used.
+	RootCAs *x509.CertPool
 	// Streams is the number of concurrent requests per peer. The default is 4.
 	Streams int
 	// StallTimeout is how long a transfer may go without progress before it fails. The default is 30 seconds.
@@ -142,7 +146,7 @@ func NewClient(cfg ClientConfig) *Client {
 	cfg.StallTimeout = cmp.Or(cfg.StallTimeout, 30*time.Second)
 	t := &http.Transport{
 		ForceAttemptHTTP2: true, DisableCompression: true, MaxIdleConnsPerHost: cfg.Streams,
-		IdleConnTimeout: time.Minute,
+		IdleConnTimeout: time.Minute, TLSClientConfig: &tls.Config{RootCAs: cfg.RootCAs},
 		// Without pings, HTTP/2 would keep reusing a dead connection after a request has timed out.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: 10 * time.Second, PingTimeout: 10 * time.Second},
 	}

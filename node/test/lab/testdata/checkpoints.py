@@ -16,8 +16,8 @@ INOTIFY_MASKS = {"created": 0x100, "ingested": 0x200}  # IN_CREATE and IN_DELETE
 
 def grow(url):
     connection = http.client.HTTPSConnection(urllib.parse.urlsplit(url).netloc, timeout=10,
-                                             context=ssl.create_default_context(cafile="ca.pem"))
-    headers = {"Authorization": "Bearer " + Path("shop.token").read_text().strip()}
+                                             context=ssl.create_default_context(cafile="cluster/ca.pem"))
+    headers = {"Authorization": "Bearer " + Path("cluster/client.token").read_text().strip()}
 
     def request(path, body=None):
         connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
@@ -28,7 +28,8 @@ def grow(url):
 
     key = json.loads(Path("grow.json").read_text())
     sign = Ed25519PrivateKey.from_private_bytes(bytes.fromhex(key["private_key"])).sign
-    sender = {"chain_id": request("/v1/status")["chain_id"], "public_key": key["public_key"]}
+    status = request("/v1/status")
+    sender = {"chain_id": status["chain_id"], "genesis": status["genesis"], "public_key": key["public_key"]}
     for nonce in itertools.count(request("/v1/accounts/" + key["public_key"])["nonce"]):
         messages = [{"type": "transfer", "to": os.urandom(32).hex(), "asset": "native", "amount": "1"}
                     for _ in range(64)]

@@ -10,7 +10,7 @@
 #	payer healthy       like survived, but also require three voters that reject requests without a token
 #	payer lost HEIGHT   fail unless the nodes have lost exactly the receipts from that height on, and at least one
 set -euo pipefail
-export SSL_CERT_FILE=ca.pem BATON_TOKEN=file:shop.token
+export SSL_CERT_FILE=cluster/ca.pem BATON_TOKEN=file:cluster/client.token
 
 retry() {
 	local end=$((SECONDS + 120))
@@ -23,7 +23,7 @@ retry() {
 pay() {
 	while :; do
 		baton tx transfer --api https://10.0.0.1:7002,https://10.0.0.2:7002,https://10.0.0.3:7002 --timeout 5s \
-			--key me.json --to "$(printf %064x 1)" --amount 1 >>receipts || sleep 0.2
+			--key me.json --to "$(printf %064x 1)" --amount 1 --idempotency-key "$SRANDOM$SRANDOM" >>receipts || sleep 0.2
 	done
 }
 
@@ -35,7 +35,7 @@ start() {
 
 grow() {
 	[[ -e grow.json ]] || baton tx transfer --api https://10.0.0.3:7002 --key me.json \
-		--to "$(baton key new --out grow.json)" --amount 400000
+		--to "$(baton key new --out grow.json)" --amount 400000 --idempotency-key grow
 	systemd-run --quiet --collect --unit grow --working-directory /root -p Restart=always -p RestartSec=1 \
 		-p StartLimitIntervalSec=0 python3 checkpoints.py grow https://10.0.0.3:7002
 }
@@ -51,7 +51,7 @@ parse() { sed -En 's/^final: transaction (\w+) .* ([0-9]+) \((\w+)\)$/\1 \2 \3/p
 compare() {
 	local lost kept
 	sed -E "s|(\w+) .*|url https://10.0.0.$1:7002/v1/transactions/\1|" expected unexpected |
-		curl -sS --fail-early -m 10 --cacert ca.pem --oauth2-bearer "$(<shop.token)" -K - >responses || return
+		curl -sS --fail-early -m 10 --cacert cluster/ca.pem --oauth2-bearer "$(<cluster/client.token)" -K - >responses || return
 	sed -En 's/^\{"hash":"(\w+)".*"height":([0-9]+),.*"block_hash":"(\w+)".*/\1 \2 \3/p' responses | sort -u >returned
 	lost=$(comm -23 expected returned | wc -l)
 	kept=$(comm -12 unexpected returned | wc -l)
@@ -90,8 +90,8 @@ healthy() {
 	retry all_vote
 	survived
 	for i in 1 2 3; do
-		curl -sS --cacert ca.pem https://10.0.0.$i:7002/v1/status | grep bad_token
-		curl -sS --cacert ca.pem https://10.0.0.$i:7002/v1/transactions -d '{}' | grep bad_token
+		curl -sS --cacert cluster/ca.pem https://10.0.0.$i:7002/v1/status | grep bad_token
+		curl -sS --cacert cluster/ca.pem https://10.0.0.$i:7002/v1/transactions -d '{}' | grep bad_token
 	done >/dev/null
 }
 

@@ -76,7 +76,7 @@ configs() { for i; do ssh "10.0.0.$i" cat /etc/baton/config.json; done; }
 
 book() {
 	SSL_CERT_FILE=.baton/ca.pem BATON_TOKEN=file:.secrets/client.token \
-		tickets tx book --api "https://10.0.0.$1:7002" --key .secrets/me.json --seat "$2"
+		tickets tx book --api "https://10.0.0.$1:7002" --key .secrets/me.json --seat "$2" --idempotency-key "$SRANDOM"
 }
 
 query() { curl -fs http://localhost:9090/api/v1/query --data-urlencode "query=$1" | grep '"value"'; }

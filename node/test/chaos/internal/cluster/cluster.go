@@ -65,7 +65,7 @@ type Cluster struct {
 // New writes the files of a cluster and mounts the nodes' disks. It starts no node.
 func New(ctx context.Context, o Options) (*Cluster, error) {
 	args := []string{"init", "--nodes", strconv.Itoa(len(o.Hosts)), "--out", filepath.Join(o.Dir, "cluster")}
-	args = append(args, "--hosts", o.addresses(), "--base-port", strconv.Itoa(basePort))
+	args = append(args, "--hosts", o.addresses(), "--base-port", strconv.Itoa(basePort), "--insecure")
 	for key, amount := range o.Fund {
 		args = append(args, "--fund", key+"="+strconv.FormatUint(amount, 10))
 	}
@@ -98,7 +98,6 @@ func New(ctx context.Context, o Options) (*Cluster, error) {
 	if err := c.addProcessors(); err != nil {
 		return nil, errors.Join(err, c.Close(""))
 	}
-	// `init` wrote the bootstrap permission to node1's default data directory, but node1 now uses its own disk instead.
 	if _, err := c.Baton(ctx, "bootstrap", "--config", c.Nodes[0].Config); err != nil {
 		return nil, errors.Join(err, c.Close(""))
 	}

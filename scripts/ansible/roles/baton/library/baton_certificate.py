@@ -3,22 +3,10 @@
 The result contains the private key, so the task needs no_log. The controller keeps no copy of the key.
 """
 
-import ipaddress
 import tempfile
 from pathlib import Path
 
 from ansible.module_utils.basic import AnsibleModule
-
-VALID_DAYS = 365
-RENEW_DAYS = 90  # before the node starts to warn, which it does in the last sixth of the lifetime
-
-
-def is_ip(address):
-    try:
-        ipaddress.ip_address(address)
-    except ValueError:
-        return False
-    return True
 
 
 def main():
@@ -29,34 +17,26 @@ def main():
         "address": {"required": True},
         "current": {"default": ""},
     }, supports_check_mode=True)
-    ca_file, ca_key, address = module.params["ca"], module.params["ca_key"], module.params["address"]
-
-    def openssl(*args, check=True):
-        rc, _, stderr = module.run_command(["openssl", *map(str, args)])
-        if rc != 0 and check:
-            module.fail_json(msg="openssl failed: " + stderr)
-        return rc == 0
+    ca_file, ca_key = module.params["ca"], module.params["ca_key"]
 
     with tempfile.TemporaryDirectory() as work:
-        ca, cert, key = (Path(work, name) for name in ("ca.pem", "cert.pem", "key.pem"))
-        # While the CA is being replaced, ca.pem contains both CAs. Only the first certificate counts.
-        openssl("x509", "-in", ca_file, "-out", ca)
-        cert.write_text(module.params["current"])
-        name_check = "-verify_ip" if is_ip(address) else "-verify_hostname"
-        if (openssl("verify", "-trusted", ca, "-partial_chain", name_check, address, cert, check=False)
-                and openssl("x509", "-in", cert, "-checkend", RENEW_DAYS * 86400, check=False)):
+        ca, out = Path(work), Path(work, "node")
+        (ca / "ca.pem").symlink_to(Path(ca_file).absolute())
+        (ca / "ca.key").symlink_to(Path(ca_key).absolute())
+        out.mkdir()
+        (out / "cert.pem").write_text(module.params["current"])
+        command = [module.get_bin_path("baton", required=True), "key", "cert", "--ca", str(ca),
+                   "--host", module.params["address"], "--out", str(out)]
+        if module.run_command([*command, "--check"])[0] == 0:
             module.exit_json(changed=False)
-        if (module.run_command(["openssl", "pkey", "-in", ca_key, "-pubout"])[1]
-                != module.run_command(["openssl", "x509", "-in", str(ca), "-noout", "-pubkey"])[1]):
-            module.fail_json(msg=f"{module.params['name']} needs a new certificate, but {ca_key} is missing or is not "
-                             f"the key of the first CA in {ca_file}. Get the current key.")
+        rc, _, stderr = module.run_command(command)
+        if rc != 0:
+            reason = stderr.strip().replace(str(ca / "ca.pem"), ca_file).replace(str(ca / "ca.key"), ca_key)
+            module.fail_json(msg=f"{module.params['name']} needs a new certificate. {reason}")
         if module.check_mode:
             module.exit_json(changed=True)
-        openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", VALID_DAYS,
-                "-subj", "/CN=" + module.params["name"], "-CA", ca, "-CAkey", ca_key,
-                "-keyout", key, "-out", cert, "-addext", "basicConstraints=CA:FALSE",
-                "-addext", f"subjectAltName={'IP' if is_ip(address) else 'DNS'}:{address}")
-        module.exit_json(changed=True, certificate=cert.read_text(), key=key.read_text())
+        module.exit_json(changed=True, certificate=(out / "cert.pem").read_text(),
+                         key=(out / "keys/key.pem").read_text())
 
 
 if __name__ == "__main__":

@@ -62,10 +62,9 @@ class Secrets:
             new = Path(work)
             self.init_chain(new, {id_: hosts[id_] for id_ in ids})
             if ca:
-                pem = run(self.module, "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
-                          "ec_paramgen_curve:P-256", "-nodes", "-days", 3650, "-keyout", new / "ca.key",
-                          "-subj", f"/CN={self.params['chain_id'][:60]}-ca", "-addext", "keyUsage=critical,keyCertSign")
-                write_files([(ca, pem.encode() + b"\n", 0o644, None)])
+                self.baton("key", "ca", "--out", new)
+                write_files([(ca, (new / "ca.pem").read_bytes(), 0o644, None)])
+                (new / "ca.pem").unlink()
             for path in new.rglob("*"):
                 fsync(path)
             for path in sorted(new.iterdir(), key=lambda entry: entry.name == "pending"):
@@ -79,8 +78,10 @@ class Secrets:
         if self.params["balance"] != "0":
             account = self.baton("key", "new", "--out", new / "me.json")
             args = args + ["--fund", f"{account}={self.params['balance']}"]
-        self.baton("init", "--systemd", "--chain-id", self.params["chain_id"], "--hosts", ",".join(hosts.values()),
-                   "--out", pending, *args)
+        # The inventory supplies the tokens and certificates, so init must not generate any. The setting is undone
+        # below, so that no node can start before it has them.
+        self.baton("init", "--systemd", "--insecure", "--chain-id", self.params["chain_id"],
+                   "--hosts", ",".join(hosts.values()), "--out", pending, *args)
         genesis = pending / "genesis.json"
         offline.mkdir(mode=0o700)
         for entry in list(pending.iterdir()):
@@ -90,7 +91,7 @@ class Secrets:
         recipient = self.baton("key", "backup", "--genesis", genesis, "--out", offline / "backup.key")
         for id_ in hosts:
             self.baton("config", "set", "--force", "--config", pending / id_ / "config.json",
-                       "backup.recipient", recipient)
+                       "backup.recipient", recipient, "insecure", "false")
 
     def check_chain(self, path):
         """Returns the key that identifies the chain, after checking that the inventory and the nodes agree."""

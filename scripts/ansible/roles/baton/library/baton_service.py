@@ -3,6 +3,9 @@
 With `restart`, a running node restarts in any case. With `verify`, the module then waits until the node is healthy.
 `wait` is the timeout of each wait, such as 5m.
 
+With `package`, the module changes nothing. Unless that package is already installed, it asks the package's binary
+whether it would start, and whether the node may stop. Otherwise a reboot could start a release that has been refused.
+
 With `rollback`, a member whose binary has been replaced restarts even if the cluster cannot spare it, and the module
 waits only while it catches up. The cluster may be down until a majority has been rolled back.
 """
@@ -12,6 +15,7 @@ import json
 import math
 import re
 import ssl
+import tempfile
 import time
 
 from ansible.module_utils.basic import AnsibleModule
@@ -70,15 +74,27 @@ class Service:
             return not has_data() or find_problem(read_status(self.module)[1], "corrupt") is not None
         return not self.is_broken()
 
+    def check(self, program, running):
+        """Fails unless program would start with the node's files, and the running node may stop."""
+        if running and self.must_ask():
+            self.run(program, "config", "check")
+            self.run(program, "check", "--stop", self.id, "--wait", self.wait)
+        else:
+            self.run(program, "config", "check", "--local")
+
+    def check_package(self, package, running):
+        name = self.run("dpkg-deb", "--field", package, "Package")
+        installed = self.module.run_command(["dpkg-query", "--show", "--showformat=${Version}", name])[1]
+        if self.run("dpkg-deb", "--field", package, "Version") != installed:
+            with tempfile.TemporaryDirectory(dir="/var/cache") as work:  # /tmp may be mounted noexec
+                self.run("dpkg-deb", "--extract", package, work)
+                self.check(work + "/usr/bin/baton", running)
+
     def start(self, running):
         self.actions.append("restarted" if running else "started")
         if self.module.check_mode:
             return
-        if running and self.must_ask():
-            self.run("baton", "config", "check")
-            self.run("baton", "check", "--stop", self.id, "--wait", self.wait)
-        else:
-            self.run("baton", "config", "check", "--local")
+        self.check("baton", running)
         write_files([(UNVERIFIED, b"", 0o644, None)])
         if RESTART_REQUIRED.exists():
             self.run("systemctl", "daemon-reload")
@@ -158,12 +174,16 @@ class Service:
 
 def main():
     module = AnsibleModule({
+        "package": {"type": "path"},
         "restart": {"type": "bool", "default": False},
         "rollback": {"type": "bool", "default": False},
         "verify": {"type": "bool", "default": True},
         "wait": {"required": True},
     }, supports_check_mode=True)
     service, running = Service(module), is_active(module)
+    if module.params["package"]:
+        service.check_package(module.params["package"], running)
+        module.exit_json(changed=False)
     has_left = running and read_status(module)[1].get("held", False)
     rollback = module.params["rollback"]
     if not running or module.params["restart"] or (service.runs_replaced_binary() if rollback else service.reload()):

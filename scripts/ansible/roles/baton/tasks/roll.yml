@@ -13,9 +13,7 @@
 
 - name: Replace the package
   ansible.builtin.include_tasks: package.yml
-  vars:
-    baton_current_version: "{{ baton_node.version }}"
-    baton_refuse_newer: "{{ baton_roll == 'rollback' }}"
+  vars: {baton_current_version: "{{ baton_node.version }}"}
   when: baton_roll != 'restart'
 
 - name: Restart the node, and check it
