@@ -52,7 +52,7 @@ func TestUsedKeyAfterItsMessageTypeIsRemoved(t *testing.T) {
 		c.Propose("tally-2")
 		c.AwaitVersion("tally-2")
 		retry, err := client.Draft{
-			Chain: client.Chain{ID: chainID}, Nonce: 1, IdempotencyKey: "order", Messages: []json.RawMessage{payOne},
+			Chain: chainOf(c), Nonce: 1, IdempotencyKey: "order", Messages: []json.RawMessage{payOne},
 		}.Sign(Key("ann"))
 		if err != nil {
 			t.Fatal(err)

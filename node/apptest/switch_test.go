@@ -43,13 +43,13 @@ func (c *Cluster) watch(payer string, nodes ...int) *watchedClient {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	nonce := account.Nonce
+	nonce, identity := account.Nonce, chainOf(c)
 	var running sync.WaitGroup
 	c.t.Cleanup(running.Wait)
 	running.Go(func() {
 		for ctx := c.t.Context(); ctx.Err() == nil; <-time.After(5 * time.Millisecond) {
 			startedAt := time.Now()
-			tx, err := client.Build(client.Chain{ID: chainID}, Key(payer), nonce, 0,
+			tx, err := client.Build(identity, Key(payer), nonce, 0,
 				[]byte(`{"type":"pay","amount":"1"}`))
 			if err == nil {
 				_, err = all.Submit(ctx, tx)
@@ -154,7 +154,7 @@ func switchBeside(t *testing.T, third string, prepare func(*Cluster)) (_ *Cluste
 func checkOldNode(t *testing.T, c *Cluster, i int) {
 	t.Helper()
 	n := c.nodes[i]
-	tx, err := client.Build(client.Chain{ID: chainID}, Key("cy"), 0, 0, []byte(`{"type":"pay","amount":"1"}`))
+	tx, err := client.Build(chainOf(c), Key("cy"), 0, 0, []byte(`{"type":"pay","amount":"1"}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -245,4 +245,11 @@ func TestSendMessageOfNewVersion(t *testing.T) {
 			t.Errorf("the tally is %d: %v", n, err)
 		}
 	})
+}
+
+// chainOf returns the identity of the cluster's chain, for a test that builds its own transactions.
+func chainOf(c *Cluster) client.Chain {
+	c.t.Helper()
+	running := slices.IndexFunc(c.nodes, func(n *runningNode) bool { return n != nil })
+	return client.Chain{ID: chainID, Genesis: c.nodes[running].Status().Genesis}
 }

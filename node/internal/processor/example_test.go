@@ -84,8 +84,9 @@ func Example() {
 
 	// Anybody with a key may submit transactions. The API at n.APIAddr() accepts the same transaction over HTTP.
 	sender := ed25519.NewKeyFromSeed(append(make([]byte, ed25519.SeedSize-1), 7))
+	identity := client.Chain{ID: "count", Genesis: n.Status().Genesis}
 	for nonce, by := range []int{40, 2} {
-		tx, err := client.Build(client.Chain{ID: "count"}, sender, uint64(nonce), 0,
+		tx, err := client.Build(identity, sender, uint64(nonce), 0,
 			json.RawMessage(fmt.Sprintf(`{"type":"add","by":%d}`, by)))
 		if err != nil {
 			fmt.Println(err)

@@ -50,6 +50,10 @@ func (l *Load) BatchOps() []Op {
 
 // nextBatch signs the account's next batch. All batches pay the same recipients, so they do not grow the state.
 func (b *burstAccount) nextBatch() ([]*block.Tx, error) {
+	chain, err := b.chain()
+	if err != nil {
+		return nil, err
+	}
 	txs := make([]*block.Tx, batchPayments)
 	for i := range txs {
 		transfers := make([]client.Transfer, transfersPerPayment)
@@ -57,8 +61,7 @@ func (b *burstAccount) nextBatch() ([]*block.Tx, error) {
 			to := sha256.Sum256(fmt.Append(nil, "baton/chaos/batch recipient ", i, k))
 			transfers[k] = client.Transfer{To: to[:], Amount: "1"}
 		}
-		tx, err := client.BuildTransfer(client.Chain{ID: b.l.chainID}, b.l.Accounts[b.account].Key, b.nonce,
-			transfers...)
+		tx, err := client.BuildTransfer(chain, b.l.Accounts[b.account].Key, b.nonce, transfers...)
 		if err != nil {
 			return nil, err
 		}

@@ -4,12 +4,13 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/parallel"
+	"github.com/baton-ha/baton/node/client"
 )
 
 // The chaos tests rely on batches to reach the parallel paths of the production binary.
 func TestBatchIsLargeEnoughToBeSplit(t *testing.T) {
 	l := New(Config{Members: 2, Bursts: 2})
-	l.chainID = "test"
+	l.chain.Store(&client.Chain{ID: "test"})
 	txs, err := (&burstAccount{l: l}).nextBatch()
 	if err != nil {
 		t.Fatal(err)

@@ -59,7 +59,26 @@ type burstAccount struct {
 	nonce   uint64
 }
 
+// chain returns the chain to sign for. It asks a node only if no other client of the load has done so.
+func (b *burstAccount) chain() (client.Chain, error) {
+	if known := b.l.chain.Load(); known != nil {
+		return *known, nil
+	}
+	cl, err := b.l.client(b.account)
+	if err != nil {
+		return client.Chain{}, err
+	}
+	return cl.Chain(b.ctx)
+}
+
 func (b *burstAccount) send(payments, noteBytes int) {
+	chain, err := b.chain()
+	if err != nil {
+		if b.ctx.Err() == nil {
+			b.l.reportViolation("get the chain ID: %v", err)
+		}
+		return
+	}
 	rng := rand.New(rand.NewPCG(b.l.cfg.Seed, uint64(b.account)<<32|b.nonce))
 	free := make(chan struct{}, maxWaiting)
 	var open sync.WaitGroup
@@ -72,7 +91,7 @@ func (b *burstAccount) send(payments, noteBytes int) {
 		b.nonce++
 		node := rng.IntN(len(b.l.urls))
 		open.Go(func() {
-			b.pay(&op, node, noteBytes)
+			b.pay(chain, &op, node, noteBytes)
 			<-free
 		})
 	}
@@ -80,7 +99,7 @@ func (b *burstAccount) send(payments, noteBytes int) {
 }
 
 // pay resends a payment until it is final. A node may reject the payment for as long as an earlier nonce is missing.
-func (b *burstAccount) pay(op *Op, node, noteBytes int) {
+func (b *burstAccount) pay(chain client.Chain, op *Op, node, noteBytes int) {
 	l := b.l
 	defer func() {
 		op.Return = l.now()
@@ -92,7 +111,7 @@ func (b *burstAccount) pay(op *Op, node, noteBytes int) {
 		messages = append(messages, fmt.Appendf(nil, `{"type":"%s","text":"%s"}`, NoteType,
 			strings.Repeat("n", noteBytes)))
 	}
-	tx, err := client.Build(client.Chain{ID: l.chainID}, l.Accounts[op.Account].Key, op.Nonce, 0, messages...)
+	tx, err := client.Build(chain, l.Accounts[op.Account].Key, op.Nonce, 0, messages...)
 	if err != nil {
 		l.reportViolation("build a payment: %v", err)
 		return

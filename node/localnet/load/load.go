@@ -117,6 +117,7 @@ type Load struct {
 	StartedAt time.Time
 
 	http    *http.Client
+	chain   atomic.Pointer[client.Chain] // nil until a client has read block 0
 	stop    chan struct{}
 	once    sync.Once
 	writers sync.WaitGroup
@@ -297,6 +298,7 @@ func (l *Load) write(ctx context.Context, account int, cl *client.Client, interv
 		}
 		return
 	}
+	l.chain.Store(&chain)
 	var early *Op // a payment that was submitted ahead of its turn, or nil
 	defer func() {
 		if early != nil && early.Outcome == Unknown {

@@ -31,13 +31,13 @@ type writer interface {
 // batonWriter sends payments through baton's Go client, with the default options.
 type batonWriter struct {
 	client  *client.Client
+	chain   client.Chain
 	account int
 }
 
 func (w batonWriter) write(ctx context.Context, nonce uint64) error {
 	to := config.PublicKey(load.Key(w.account + 1))
-	tx, err := client.BuildTransfer(client.Chain{ID: chainID}, load.Key(w.account), nonce,
-		client.Transfer{To: to, Amount: "1"})
+	tx, err := client.BuildTransfer(w.chain, load.Key(w.account), nonce, client.Transfer{To: to, Amount: "1"})
 	if err == nil {
 		_, err = w.client.Submit(ctx, tx)
 	}
@@ -98,8 +98,12 @@ func newClients(s *system) (*clients, error) {
 
 func newWriter(s *system, account int) (writer, error) {
 	if s.name != peerEtcd {
+		identity, err := load.Identify(chainID, s.addrs()[0])
+		if err != nil {
+			return nil, err
+		}
 		cl, err := client.New(s.URLs(), client.Options{})
-		return batonWriter{cl, account}, err
+		return batonWriter{cl, client.Chain(identity), account}, err
 	}
 	var endpoints []string
 	for _, m := range s.members {

@@ -129,12 +129,16 @@ func (s *soak) warmUp(ctx context.Context, l *load.Load) error {
 	if err != nil {
 		return err
 	}
+	identity, err := c.Chain(ctx)
+	if err != nil {
+		return err
+	}
 	startedAt := time.Now()
 	payer := l.Accounts[len(l.Accounts)-warmUpAccounts]
 	for first := 0; first < warmUpPayments; first += warmUpBatch {
 		txs := make([]*block.Tx, warmUpBatch)
 		for i := range txs {
-			if txs[i], err = client.Build(client.Chain{ID: s.cl.Genesis.ChainID}, payer.Key, uint64(first+i), 0,
+			if txs[i], err = client.Build(identity, payer.Key, uint64(first+i), 0,
 				s.warmUpTransfers(first+i)...); err != nil {
 				return err
 			}

@@ -156,6 +156,7 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 	}
 	for i, m := range c.machines {
 		cfg := processor.DefaultConfig()
+		cfg.API.RequireGenesis = false // some scenarios sign before block 0 exists
 		cfg.ID, cfg.DataDir, cfg.MetaDir = m.id, dataDir, metaDir
 		cfg.Genesis, cfg.ProcessorKey = c.genesis, processorKey
 		cfg.NodeKey = newKey(o.Seed, 3, i)
@@ -181,6 +182,7 @@ func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 	for i := range o.Plan.Replicas {
 		m := c.newMachine(fmt.Sprintf("replica%d", i+1), o.Plan.Nodes+i)
 		cfg := replica.DefaultConfig()
+		cfg.API.RequireGenesis = false // some scenarios sign before block 0 exists
 		cfg.ID, cfg.DataDir, cfg.Genesis, cfg.Logger = m.id, dataDir, c.genesis, c.logger(m.id)
 		cfg.API.Listen, cfg.API.Page = m.apiAddr(), false
 		c.smallLimits(&cfg.Sections)

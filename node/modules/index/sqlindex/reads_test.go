@@ -278,9 +278,11 @@ func TestSenderIsTheAccount(t *testing.T) {
 	t.Parallel()
 	w := newEnv(t, nil)
 	x, ann, bob := w.start("indexer"), AccountNamed("ann"), AccountNamed("bob")
+	id, err := w.Client().Chain(t.Context())
+	w.must(err)
 	tx, err := client.Cosign(&block.Tx{Payload: fmt.Appendf(nil,
-		`{"chain_id":%q,"public_key":"%s","account":"%s","nonce":0,"messages":[{"type":"note","text":"{}"}]}`,
-		w.first.Genesis.ChainID, ann, bob)}, KeyNamed("bob"))
+		`{"chain_id":%q,"genesis":"%s","public_key":"%s","account":"%s","nonce":0,`+
+			`"messages":[{"type":"note","text":"{}"}]}`, id.ID, id.Genesis, ann, bob)}, KeyNamed("bob"))
 	w.must(err)
 	_, err = w.Client().Submit(t.Context(), tx)
 	w.must(err)

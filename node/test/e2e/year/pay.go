@@ -46,13 +46,18 @@ func (p payment) message() json.RawMessage {
 	return fmt.Appendf(nil, `{"type":"pay","invoice":%q,"to":"%s"}`, p.invoice(), aged.Account(int(p.Nonce%payees)))
 }
 
+// sign returns the payment as the aged chain contains it, without a genesis hash.
 func (p payment) sign() (*block.Tx, error) {
 	return client.Build(client.Chain{ID: "mychain"}, billing.Key(p.Payer), p.Nonce, 0, p.message())
 }
 
 // send submits a payment for which the payer has been waiting since the given time, and records its receipt.
 func (c *cluster) send(ctx context.Context, p payment, since time.Time) (block.Height, error) {
-	tx, err := p.sign()
+	identity, err := c.members.Chain(ctx)
+	if err != nil {
+		return 0, err
+	}
+	tx, err := client.Build(identity, billing.Key(p.Payer), p.Nonce, 0, p.message())
 	if err != nil {
 		return 0, err
 	}

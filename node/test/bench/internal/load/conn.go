@@ -6,9 +6,11 @@ import (
 	"crypto/ed25519"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"slices"
 	"strconv"
 	"time"
@@ -22,14 +24,37 @@ func transferMessage(to []byte, amount uint64) []byte {
 	return fmt.Appendf(nil, `{"type":"transfer","to":"%x","asset":"native","amount":"%d"}`, to, amount)
 }
 
+// Chain identifies the chain for which transactions are signed.
+type Chain struct {
+	ID      string
+	Genesis block.Hash // zero for the systems that baton is compared with, which report none
+}
+
+// Identify asks the node at addr for the genesis hash of its chain.
+func Identify(chainID, addr string) (Chain, error) {
+	resp, err := (&http.Client{Timeout: time.Minute}).Get("http://" + addr + "/v1/status") //nolint:noctx // has a timeout
+	if err != nil {
+		return Chain{}, err
+	}
+	defer resp.Body.Close() //nolint:errcheck // only read from
+	var status api.Status
+	if err := json.NewDecoder(resp.Body).Decode(&status); err != nil || resp.StatusCode != http.StatusOK {
+		return Chain{}, errors.Join(fmt.Errorf("read the status of %s: %s", addr, resp.Status), err)
+	}
+	return Chain{ID: chainID, Genesis: status.Genesis}, nil
+}
+
 // signTx returns the JSON of a signed transaction. idempotencyKey may be empty.
-func signTx(chainID string, key ed25519.PrivateKey, nonce uint64, idempotencyKey string, messages ...[]byte) []byte {
-	var optional string
+func signTx(on Chain, key ed25519.PrivateKey, nonce uint64, idempotencyKey string, messages ...[]byte) []byte {
+	var genesis, optional string
+	if !on.Genesis.IsZero() {
+		genesis = fmt.Sprintf(`,"genesis":"%s"`, on.Genesis)
+	}
 	if idempotencyKey != "" {
 		optional = fmt.Sprintf(`,"idempotency_key":%q`, idempotencyKey)
 	}
-	payload := fmt.Appendf(nil, `{"chain_id":%q,"public_key":"%x","nonce":%d,"messages":[%s]%s}`,
-		chainID, public(key), nonce, bytes.Join(messages, []byte(",")), optional)
+	payload := fmt.Appendf(nil, `{"chain_id":%q%s,"public_key":"%x","nonce":%d,"messages":[%s]%s}`,
+		on.ID, genesis, public(key), nonce, bytes.Join(messages, []byte(",")), optional)
 	tx := block.SignTx(key, payload)
 	return fmt.Appendf(nil, `{"payload":%q,"signature":"%s"}`, payload, hex.EncodeToString(tx.Signature[:]))
 }

@@ -183,6 +183,7 @@ type txSample struct {
 // client sends one request at a time.
 type client struct {
 	w          *Window
+	chain      Chain
 	index      int
 	keys       []ed25519.PrivateKey // of all accounts
 	nonces     []uint64             // of this client's accounts, which start at index * List
@@ -221,11 +222,16 @@ func (g *generator) run(ctx context.Context, w Window) (*Result, error) {
 	}
 	rate := cmp.Or(g.rates[kind], firstRate(w.Shape))
 	each := w.expectedTransfers(rate)/(w.Clients*w.PerRequest()) + 4
+	identity, err := Identify(w.ChainID, w.Addrs[0])
+	if err != nil {
+		return nil, err
+	}
 	clients := make([]*client, w.Clients)
 	var signing sync.WaitGroup
 	for i := range clients {
 		c := &client{
-			w: &w, index: i, keys: g.keys, nonces: nonces[i*w.List:][:w.List], conns: make([]*conn, len(w.Addrs)),
+			chain: identity,
+			w:     &w, index: i, keys: g.keys, nonces: nonces[i*w.List:][:w.List], conns: make([]*conn, len(w.Addrs)),
 		}
 		clients[i] = c
 		signing.Go(func() {
@@ -302,7 +308,7 @@ func (c *client) request(ahead uint64) []byte {
 		for k := range messages {
 			messages[k] = c.w.message(c.keys, account, nonce+ahead, k)
 		}
-		txs[i] = signTx(c.w.ChainID, c.keys[account], nonce+ahead, c.w.Keys.key(nonce+ahead), messages...)
+		txs[i] = signTx(c.chain, c.keys[account], nonce+ahead, c.w.Keys.key(nonce+ahead), messages...)
 	}
 	return request(txs...)
 }

@@ -9,7 +9,7 @@ import (
 
 // Probe sends the transactions of one account to one node, one at a time, over a persistent connection.
 type Probe struct {
-	chainID string
+	chain   Chain
 	key, to ed25519.PrivateKey
 	nonce   uint64
 	conn    *conn
@@ -17,11 +17,19 @@ type Probe struct {
 
 // NewProbe connects account i to a node. Only one probe at a time may use an account.
 func NewProbe(chainID string, i int, addr string, nonce uint64) (*Probe, error) {
+	return newProbe(chainID, addr, Key(i), Key((i+1)%Accounts), nonce)
+}
+
+func newProbe(chainID, addr string, key, to ed25519.PrivateKey, nonce uint64) (*Probe, error) {
+	identity, err := Identify(chainID, addr)
+	if err != nil {
+		return nil, err
+	}
 	c, err := dial(addr)
 	if err != nil {
 		return nil, err
 	}
-	return &Probe{chainID: chainID, key: Key(i), to: Key((i + 1) % Accounts), nonce: nonce, conn: c}, nil
+	return &Probe{chain: identity, key: key, to: to, nonce: nonce, conn: c}, nil
 }
 
 // Close closes the connection.
@@ -38,7 +46,7 @@ func (p *Probe) Send(ctx context.Context) (time.Time, error) {
 
 // send is like Send, for a transaction with the given messages.
 func (p *Probe) send(ctx context.Context, messages ...[]byte) (time.Time, error) {
-	req := request(signTx(p.chainID, p.key, p.nonce, "", messages...))
+	req := request(signTx(p.chain, p.key, p.nonce, "", messages...))
 	for {
 		status, body, err := p.conn.do(req)
 		switch {

@@ -134,11 +134,10 @@ func Fund(ctx context.Context, chainID, addr string, from ed25519.PrivateKey, no
 
 // sendAll sends messages in as few transactions as possible, and waits until they are final.
 func sendAll(ctx context.Context, chainID, addr string, key ed25519.PrivateKey, nonce uint64, messages [][]byte) error {
-	c, err := dial(addr)
+	p, err := newProbe(chainID, addr, key, nil, nonce)
 	if err != nil {
 		return err
 	}
-	p := &Probe{chainID: chainID, key: key, nonce: nonce, conn: c}
 	defer p.Close()
 	for chunk := range slices.Chunk(messages, chain.MaxMessages) {
 		if _, err := p.send(ctx, chunk...); err != nil {
