@@ -11,7 +11,7 @@ import (
 
 // migrations lists the steps that lead from an empty database to the current schema. Never change a step once it has
 // been released. Words in braces, such as {amount}, are placeholders for dialect-specific SQL. coding/indexer.md
-// documents the tables for users.
+// documents the tables for users. [amountViews] contains the current definitions of the views with amounts.
 var migrations = []string{`
 CREATE TABLE cursors (
 	name   TEXT PRIMARY KEY,
@@ -223,8 +223,16 @@ func (x *index) readPosition(ctx context.Context, q querier) (*position, error) 
 	})
 }
 
-// migrate upgrades the index's schema and the application's tables to this binary's versions, in one transaction.
+// migrate upgrades the index's tables and views, and the application's tables, to this binary's versions.
 func (x *index) migrate(ctx context.Context) error {
+	if err := x.migrateTables(ctx); err != nil {
+		return err
+	}
+	return x.updateViews(ctx)
+}
+
+// migrateTables applies the missing migrations of the index and of the application, in one transaction.
+func (x *index) migrateTables(ctx context.Context) error {
 	return x.db.withWriteTx(ctx, func(tx *writeTx) error {
 		if err := tx.lockSchema(ctx); err != nil {
 			return err

@@ -252,6 +252,10 @@ func (s *site) query(query string) (lines []string, _ error) {
 			targets[i] = &values[i]
 		}
 		err = rows.Scan(targets...)
+		// The views have gained trailing _text columns, which the rows of earlier fixtures lack.
+		if i := slices.IndexFunc(columns, func(name string) bool { return strings.HasSuffix(name, "_text") }); i >= 0 {
+			values = values[:i]
+		}
 		lines = append(lines, fmt.Sprint(values))
 	}
 	if err != nil {
