@@ -13,7 +13,7 @@ import (
 // signatures. An account sets its signing keys with the messages described in [chain.KeyMessage].
 //
 //	shared := client.AccountKeys{Account: id, Keys: []client.PrivateKey{alice, bob}}
-//	receipt, err := c.NewSender(shared).Transfer(ctx, client.Transfer{To: shop, Amount: "5"})
+//	settlement, err := c.NewSender(shared).Transfer(ctx, "order-17", client.Transfer{To: shop, Amount: "5"})
 type AccountKeys struct {
 	// Account is the account ID. It is the account's original public key, and stays the same when the signing keys
 	// change.

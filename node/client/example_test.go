@@ -25,12 +25,18 @@ func Example() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
-	// A Sender assigns the account's nonces. Transfer returns once the transaction is final.
-	receipt, err := c.NewSender(annKey).Transfer(ctx, client.Transfer{To: bob, Amount: "30"})
-	if err != nil {
-		panic(err)
+	// A Sender assigns the account's nonces. The chain executes one payment per key, so the call is safe to repeat.
+	sender := c.NewSender(annKey)
+	for range 2 {
+		settlement, err := sender.Transfer(ctx, "order-17", client.Transfer{To: bob, Amount: "30"})
+		if err != nil {
+			panic(err) // the outcome may be unknown: repeat the call with the same key
+		}
+		if settlement.Canceled {
+			panic(settlement.Reason) // for example, an overdraft
+		}
+		fmt.Println("final at height", settlement.Height)
 	}
-	fmt.Println("final at height", receipt.Height)
 
 	account, err := c.Account(ctx, bob)
 	if err != nil {
@@ -38,6 +44,7 @@ func Example() {
 	}
 	fmt.Println("bob has", account.Balances[client.NativeAsset])
 	// Output:
+	// final at height 1
 	// final at height 1
 	// bob has 30
 }

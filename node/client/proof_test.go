@@ -249,8 +249,9 @@ func TestReceiptCostIsIndependentOfChainLength(t *testing.T) {
 	ctx := within(t, 5*time.Minute)
 	payer := newClient(t, nil, url)
 	sender := payer.NewSender(key(1))
+	payment := pay(1)
 	pay := func() client.Receipt {
-		r, err := sender.Transfer(ctx, client.Transfer{To: pub(2), Amount: "1"})
+		r, err := sender.Send(ctx, payment)
 		if err != nil {
 			t.Fatal(err)
 		}

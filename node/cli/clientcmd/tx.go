@@ -66,7 +66,7 @@ func newMessageCmd(p *cmdutil.Program, name string, m chain.MessageType) *cobra.
 			if err != nil {
 				return err
 			}
-			return tx.send(cmd, text)
+			return tx.sendToReceiver(cmd, m, text)
 		},
 	}
 	tx.Add(cmd, p)
@@ -255,10 +255,11 @@ type TxFlags struct {
 	chainID        string
 	Genesis        string
 	nonce          uint64
-	salt           string
 	idempotencyKey idempotencyKeyFlag
 	maxHeight      uint64
 	dryRun         bool
+	sameTx         bool // repeating the command sends the same transaction
+	repeatable     bool // executing the message twice does no harm, so it needs no idempotency key
 	AsJSON         bool
 	// ConflictCode is the app_code of a retryable rejection that has the outcome "conflict" instead of "unknown".
 	ConflictCode string
@@ -268,7 +269,7 @@ type TxFlags struct {
 func (f *TxFlags) Add(cmd *cobra.Command, p *cmdutil.Program) {
 	f.addUnkeyed(cmd, p)
 	cmd.Flags().Var(&f.idempotencyKey, "idempotency-key",
-		"your ID for this transaction, at most 64 bytes; the account executes only one transaction with it")
+		"your ID for this order, at most 64 bytes; the account executes only one transaction with it")
 }
 
 // addUnkeyed registers all flags except --idempotency-key, which a privileged message cannot have.
@@ -286,10 +287,7 @@ func (f *TxFlags) addUnkeyed(cmd *cobra.Command, p *cmdutil.Program) {
 			"on that chain (default: the hash that the nodes report)")
 	cmd.Flags().Uint64Var(&f.nonce, "nonce", 0,
 		"nonce of the transaction (default: the account's next nonce); repeating a command with "+
-			"the same --nonce and --salt resends the same transaction")
-	cmd.Flags().StringVar(&f.salt, "salt", "",
-		"salt of a transaction that you resend; requires --nonce (default: random, or none with --nonce)")
-	cmdutil.AllowEmpty(cmd, "salt")
+			"the same --nonce resends the same transaction")
 	cmd.Flags().Uint64Var(&f.maxHeight, "max-height", 0,
 		"last height at which the transaction may execute (default: no limit)")
 	f.addDryRun(cmd)
@@ -369,15 +367,15 @@ func newTxTransferCmd(p *cmdutil.Program) *cobra.Command {
 		Args:    cobra.NoArgs,
 		Example: "  baton tx transfer --api http://127.0.0.1:7002 --key me.json --to $ACCOUNT --amount 5",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			receiver, err := tx.resolveReceiver(cmd, to)
+			receiver, err := chain.ParseAccount(p.ResolveAccount(to))
 			if err != nil {
-				return err
+				return fmt.Errorf("--to: %.80q: %w", to, err)
 			}
 			message, err := client.Transfer{To: receiver[:], Asset: asset, Amount: amount}.Message()
 			if err != nil {
 				return fmt.Errorf("--amount is %.80q: want a whole number above 0 and below 2^256", amount)
 			}
-			return tx.send(cmd, message)
+			return tx.sendToReceiver(cmd, chain.Handlers{chain.Transfers()}.Messages()[0], message)
 		},
 	}
 	tx.Add(cmd, p)
@@ -391,40 +389,4 @@ func newTxTransferCmd(p *cmdutil.Program) *cobra.Command {
 func (f *TxFlags) HasBridges(ctx context.Context) bool {
 	all, err := f.API.Bridges(ctx)
 	return err != nil || len(all.Bridges) > 0
-}
-
-// ParseReceiver parses the value of a --to flag. It rejects accounts that no key can sign for.
-func ParseReceiver(text string) (chain.PublicKey, error) {
-	account, err := chain.ParseAccount(text)
-	if err == nil {
-		err = account.CheckOwner()
-	}
-	if err != nil {
-		return account, fmt.Errorf("--to: %.80q: %w", text, err)
-	}
-	return account, nil
-}
-
-// resolveReceiver parses the value of a --to flag according to the chain's rules. On a chain with a bridge, it behaves
-// like ParseReceiver. On other chains it accepts any public key, including an application's module account, but rejects
-// 0x wallet addresses. With --save it does not query the nodes, and accepts both forms.
-func (f *TxFlags) resolveReceiver(cmd *cobra.Command, text string) (chain.PublicKey, error) {
-	text = f.API.Program.ResolveAccount(text)
-	account, err := ParseReceiver(text)
-	online := f.Save == ""
-	if key, notKey := chain.ParsePublicKey(text); notKey == nil {
-		if err != nil && online { // a well-formed key that nobody can sign for
-			if all, failure := f.API.Bridges(cmd.Context()); failure != nil {
-				return account, f.reportUnsettled(cmd, errors.Join(err, failure))
-			} else if len(all.Bridges) > 0 {
-				return account, err
-			}
-		}
-		return key, nil
-	}
-	if err == nil && online && !f.HasBridges(cmd.Context()) { // text is a 0x address
-		return account, fmt.Errorf("--to: %w: a wallet address can sign only on a chain with a bridge",
-			chain.ErrNoOwner)
-	}
-	return account, err
 }

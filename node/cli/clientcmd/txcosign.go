@@ -22,7 +22,7 @@ import (
 )
 
 func newTxCosignCmd(p *cmdutil.Program) *cobra.Command {
-	tx := TxFlags{API: cmdutil.APIFlags{Program: p}}
+	tx := TxFlags{API: cmdutil.APIFlags{Program: p}, sameTx: true}
 	var yes bool
 	cmd := &cobra.Command{
 		Use: "cosign FILE --key FILE [--api URL[,URL..]]", Short: "Add a signature to a saved transaction",
@@ -66,11 +66,11 @@ func newTxCosignCmd(p *cmdutil.Program) *cobra.Command {
 			}
 			defer done()
 			if tx.dryRun {
-				return IgnoreNotSent(tx.reportFailure(cmd, txFailure{}, tx.printDryRun(ctx, cmd, c, signed)))
+				return IgnoreNotSent(tx.reportFailure(cmd, nil, tx.printDryRun(ctx, cmd, c, signed)))
 			}
 			receipt, err := c.Submit(ctx, signed)
 			if err != nil {
-				return tx.reportFailure(cmd, txFailure{Hash: signed.Hash(), mayBeResend: true}, err)
+				return tx.reportFailure(cmd, signed, err)
 			}
 			return tx.printReceipt(cmd, receipt)
 		},

@@ -34,14 +34,14 @@ func newTxKeyCmds(p *cmdutil.Program) []*cobra.Command {
 
 func newTxKeyCmd(p *cmdutil.Program, typ, name, short, long string) *cobra.Command {
 	var (
-		tx    TxFlags
+		tx    = TxFlags{repeatable: true}
 		key   string
 		force bool
 	)
 	m := chain.KeyMessage{Type: typ}
 	cmd := &cobra.Command{
 		Use: name + " --api URL[,URL..] --key FILE", Short: short, Args: cobra.NoArgs,
-		Long: fmt.Sprintf("%s sends a message of type %s.\n%s\n%s", name, typ, long, TxHelp),
+		Long: fmt.Sprintf("%s sends a message of type %s.\n%s\n%s", name, typ, long, repeatableTxHelp),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if typ != chain.SetThreshold {
 				if m.PublicKey, err = chain.ParseAccount(p.ResolveAccount(key)); err != nil {

@@ -73,7 +73,7 @@ func newVersionedMessageCmd(p *cmdutil.Program, name string, m message) *cobra.C
 			if err != nil {
 				return tx.reportUnsettled(cmd, fmt.Errorf("the chain runs version %s: %w", version, err))
 			}
-			return tx.send(cmd, text)
+			return tx.sendToReceiver(cmd, m.variants[i].MessageType, text)
 		},
 	}
 	tx.Add(cmd, p)

@@ -1,10 +1,12 @@
 package clientcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,7 +27,7 @@ type idempotencyKeyFlag string
 // Set implements [pflag.Value].
 func (k *idempotencyKeyFlag) Set(text string) error {
 	*k = idempotencyKeyFlag(text)
-	return statemachine.CheckIdempotencyKey(text)
+	return statemachine.CheckIdempotencyKey(cmp.Or(strings.TrimSpace(text), text))
 }
 
 // String implements [pflag.Value].
@@ -33,6 +35,34 @@ func (k *idempotencyKeyFlag) String() string { return string(*k) }
 
 // Type implements [pflag.Value].
 func (*idempotencyKeyFlag) Type() string { return "string" }
+
+// errBlankKey is returned for an idempotency key that consists of white space, such as an empty line of a CRLF file.
+var errBlankKey = errors.New("--idempotency-key contains only white space: specify your ID for this order")
+
+// trimKey removes the white space around the idempotency key, so that an order list pays nothing twice after it has
+// been saved with other line endings. It keeps the exact key if that has a record, which an earlier release or a client
+// library may have created.
+func (f *TxFlags) trimKey(ctx context.Context, c *client.Client, keys client.AccountKeys) error {
+	exact := string(f.idempotencyKey)
+	trimmed := strings.TrimSpace(exact)
+	if trimmed == exact {
+		return nil
+	}
+	if statemachine.CheckIdempotencyKey(exact) == nil {
+		record, err := c.KeyRecord(ctx, keys.Account, exact)
+		if err != nil {
+			return fmt.Errorf("look up idempotency key %q: %w", exact, err)
+		}
+		if record != nil {
+			return nil
+		}
+	}
+	if trimmed == "" {
+		return errBlankKey
+	}
+	f.idempotencyKey = idempotencyKeyFlag(trimmed)
+	return nil
+}
 
 func newTxCancelKeyCmd(p *cmdutil.Program) *cobra.Command {
 	var tx TxFlags
@@ -115,7 +145,7 @@ func (f *TxFlags) cancelKey(cmd *cobra.Command) error {
 func (f *TxFlags) settleKey(
 	cmd *cobra.Command, call func(ctx context.Context, sender *client.Sender, key string) (client.Settlement, error),
 ) (client.Settlement, error) {
-	keys, err := f.prepare(cmd)
+	keys, err := f.prepare()
 	if err != nil {
 		return client.Settlement{}, f.reportUnsettled(cmd, err)
 	}
@@ -124,6 +154,9 @@ func (f *TxFlags) settleKey(
 		return client.Settlement{}, f.reportUnsettled(cmd, err)
 	}
 	defer done()
+	if err := f.trimKey(ctx, c, keys); err != nil {
+		return client.Settlement{}, f.reportUnsettled(cmd, err)
+	}
 	s, err := call(ctx, c.NewSender(keys), string(f.idempotencyKey))
 	if unknown, ok := errors.AsType[*client.UnknownOutcomeError](err); ok {
 		err = f.reportUnsettled(cmd, unknown.Reason)
@@ -135,7 +168,7 @@ func (f *TxFlags) settleKey(
 // settles a key. Even if this run has sent nothing, an earlier run may have used the key. For other commands it returns
 // err unchanged.
 func (f *TxFlags) reportUnsettled(cmd *cobra.Command, err error) error {
-	if !f.settlesKey(cmd) {
+	if !f.settlesKey(cmd) || errors.Is(err, errBlankKey) {
 		return err
 	}
 	out := keyOutcome{Outcome: "unknown", Error: new(errorDetail(err))}
@@ -206,8 +239,8 @@ func (f *TxFlags) sendOnceForReceipt(cmd *cobra.Command, message json.RawMessage
 }
 
 // AccountAndKey returns the sending account and the idempotency key, which is empty if the command has none.
-func (f *TxFlags) AccountAndKey(cmd *cobra.Command) (chain.PublicKey, string, error) {
-	keys, err := f.prepare(cmd)
+func (f *TxFlags) AccountAndKey() (chain.PublicKey, string, error) {
+	keys, err := f.prepare()
 	if err != nil {
 		return chain.PublicKey{}, "", err
 	}

@@ -12,37 +12,30 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
 	"github.com/baton-ha/baton/node/client"
 )
 
-// TxHelp is the help paragraph shared by all commands that send a transaction.
-const TxHelp = "\nTo pay exactly once, pass --idempotency-key, and repeat the same command after a crash or exit\n" +
+// TxHelp is the help paragraph shared by the commands whose message must not execute twice.
+const TxHelp = "\nPass your ID for the order as --idempotency-key, and repeat the same command after a crash or exit\n" +
 	"status 3. The status is 0 if the message was executed, now or earlier, and 1 if the key is canceled or\n" +
 	"was used for another message. Invalid flags also cause status 1, so close an order only on the\n" +
 	"\"outcome\" that --json prints. A rejection cancels the key permanently, unless it is retryable or the\n" +
-	"message is malformed. With --nonce, --save or --dry-run, the flag only adds the key to the\n" +
-	"transaction.\n\nWithout --idempotency-key:\n" + unkeyedTxHelp
+	"message is malformed. The key is optional for a loopback cluster without a token. It is also optional\n" +
+	"with --nonce, --save or --dry-run, where the flag only adds the key to the transaction."
 
-// unkeyedTxHelp describes a command that sends a transaction without an idempotency key.
-const unkeyedTxHelp = "" +
-	"The transaction executes at most once, even if a node fails or other commands use the same account.\n" +
-	"The exit status is 0 if it is final, 1 if it was rejected or not sent, and 3 if its outcome is unknown.\n" +
-	"After status 3 or a crash, repeat the command with the last --nonce and --salt that it printed to\n" +
-	"stderr. Repeating it without them can pay twice."
+// repeatableTxHelp is the help paragraph of a command whose message is harmless to repeat.
+const repeatableTxHelp = "" +
+	"The exit status is 0 if the transaction is final, 1 if it was rejected or not sent, and 3 if its\n" +
+	"outcome is unknown. Repeating the command does no harm."
 
 // txFailure is the JSON output for a transaction without a receipt.
 type txFailure struct {
 	Outcome string          `json:"outcome"` // rejected, not_sent or unknown
 	Hash    block.Hash      `json:"hash,omitzero"`
-	Nonce   *uint64         `json:"nonce,omitempty"`
-	Salt    string          `json:"salt,omitempty"`
 	Error   api.ErrorDetail `json:"error"`
-
-	mayBeResend bool // an earlier run may have sent the same transaction
 }
 
 // send signs a transaction containing message, resends it until it is final, and prints the receipt. With an
@@ -93,7 +86,7 @@ func (f *TxFlags) Submit(cmd *cobra.Command, message json.RawMessage) (receipt c
 	if f.settlesKey(cmd) {
 		return f.sendOnceForReceipt(cmd, message)
 	}
-	keys, err := f.prepare(cmd)
+	keys, err := f.prepare()
 	if err != nil {
 		return receipt, err
 	}
@@ -103,24 +96,22 @@ func (f *TxFlags) Submit(cmd *cobra.Command, message json.RawMessage) (receipt c
 	}
 	defer done()
 
-	var last txFailure
-	announce := func(hash block.Hash, nonce uint64, salt string) {
-		last.Hash, last.Nonce, last.Salt = hash, &nonce, salt
-		output.Remark(cmd, "sending: if the outcome is unknown, resend with %s (only the last flags printed count)\n",
-			last.resendFlags())
+	explicitNonce, sends := cmd.Flags().Changed("nonce"), !f.dryRun && f.Save == ""
+	if sends && !explicitNonce {
+		if !f.repeatable && !f.API.IsLocal() {
+			return receipt, f.missingKeyError()
+		}
+		receipt, err = c.NewSender(keys).WithMaxHeight(block.Height(f.maxHeight)).Send(ctx, message)
+		return receipt, f.reportFailure(cmd, nil, err)
 	}
-	draft := client.Draft{
-		Nonce: f.nonce, Salt: f.salt, MaxHeight: block.Height(f.maxHeight), Messages: []json.RawMessage{message},
+	f.sameTx = sends
+	if err := f.trimKey(ctx, c, keys); err != nil {
+		return receipt, f.reportFailure(cmd, nil, err)
+	}
+	tx, err := signDraft(ctx, c, client.Draft{
+		Nonce: f.nonce, MaxHeight: block.Height(f.maxHeight), Messages: []json.RawMessage{message},
 		IdempotencyKey: string(f.idempotencyKey),
-	}
-	explicitNonce := cmd.Flags().Changed("nonce")
-	if explicitNonce {
-		last = txFailure{Nonce: &f.nonce, Salt: f.salt, mayBeResend: !f.dryRun && f.Save == ""}
-	} else if !f.dryRun && f.Save == "" {
-		receipt, err = c.NewSender(keys).WithMaxHeight(draft.MaxHeight).WithObserver(announce).Send(ctx, message)
-		return receipt, f.reportFailure(cmd, last, err)
-	}
-	tx, err := signDraft(ctx, c, draft, keys, explicitNonce)
+	}, keys, explicitNonce)
 	switch {
 	case err != nil:
 	case f.dryRun:
@@ -128,17 +119,25 @@ func (f *TxFlags) Submit(cmd *cobra.Command, message json.RawMessage) (receipt c
 	case f.Save != "":
 		err = f.saveTx(cmd, f.Save, tx)
 	default:
-		announce(tx.Hash(), f.nonce, f.salt)
 		receipt, err = c.Submit(ctx, tx)
 	}
-	return receipt, f.reportFailure(cmd, last, err)
+	return receipt, f.reportFailure(cmd, tx, err)
 }
 
-// prepare validates the flags, selects the chain for f.API, and returns the keys to sign with.
-func (f *TxFlags) prepare(cmd *cobra.Command) (keys client.AccountKeys, err error) {
-	if f.salt != "" && !cmd.Flags().Changed("nonce") {
-		return keys, errors.New("--salt requires --nonce: with a new nonce, this would be a new transaction")
+// missingKeyError refuses a command that has no idempotency key. It suggests a random key, because a user who pasted a
+// placeholder twice would be told that the second order is paid.
+func (f *TxFlags) missingKeyError() error {
+	const problem = "nothing was sent, because without an idempotency key a repeat would execute twice: " +
+		"add your own ID for this order, or"
+	flag := "--idempotency-key " + rand.Text()
+	if command, ok := f.API.CommandLine(); ok {
+		return fmt.Errorf("%s run `%s %s`", problem, command, flag)
 	}
+	return fmt.Errorf("%s add `%s`", problem, flag)
+}
+
+// prepare selects the chain for f.API, and returns the keys to sign with.
+func (f *TxFlags) prepare() (keys client.AccountKeys, err error) {
 	if keys, err = f.loadKeys(); err != nil {
 		return keys, err
 	}
@@ -163,55 +162,46 @@ func signDraft(
 	return d.Sign(keys)
 }
 
-// resendFlags returns the flags with which the same command produces the same transaction again.
-func (t txFailure) resendFlags() string {
-	switch {
-	case t.Nonce == nil: // tx cosign
-		return "the same file"
-	case t.Salt == "":
-		return fmt.Sprintf("--nonce %d", *t.Nonce)
-	default:
-		return fmt.Sprintf("--nonce %d --salt %s", *t.Nonce, shellquote.Word(t.Salt))
-	}
-}
-
-// reportFailure classifies the error from sending tx, prints the outcome if --json is set, and returns the error with
-// advice on how to retry safely. It returns nil and errNotSent unchanged.
-func (f *TxFlags) reportFailure(cmd *cobra.Command, tx txFailure, err error) error {
+// reportFailure classifies the error from sending tx, which may be nil, prints the outcome if --json is set, and
+// returns the error with advice on how to retry safely. It returns nil and errNotSent unchanged.
+func (f *TxFlags) reportFailure(cmd *cobra.Command, tx *block.Tx, err error) error {
 	if IgnoreNotSent(err) == nil {
 		return err
 	}
 	reason := err
 	if unknown, ok := errors.AsType[*client.UnknownOutcomeError](err); ok {
-		reason = unknown.Reason
+		reason, tx = unknown.Reason, unknown.Tx
 	}
-	tx.Error = errorDetail(reason)
+	out := txFailure{Outcome: "unknown", Error: errorDetail(reason)}
+	if tx != nil {
+		out.Hash = tx.Hash()
+	}
 	rejected := errors.Is(err, client.ErrRejected) || slices.Contains([]api.Code{
 		api.CodeRejected, api.CodeMalformed, api.CodeBadNonce, api.CodeBadSignature, api.CodeWrongChain,
 		api.CodeTooLarge, api.CodeKeyUsed,
-	}, tx.Error.Code)
+	}, out.Error.Code)
+	unknown := errors.Is(err, client.ErrUnknownOutcome) || errors.Is(err, client.ErrEarlierAttempt)
+	var advice string
 	switch {
-	case tx.Error.Code == api.CodeReceiptGone:
-		tx.Outcome = "unknown"
-		err = fmt.Errorf("%w; check the balances to learn whether the transaction executed", err)
-		err = cmdutil.UnknownOutcomeError{Err: err}
-	case errors.Is(err, client.ErrUnknownOutcome), errors.Is(err, client.ErrEarlierAttempt),
-		// A resend that no node has examined says nothing about the first attempt.
-		tx.mayBeResend && !rejected:
-		tx.Outcome = "unknown"
-		err = fmt.Errorf("%w; the transaction may still execute until its nonce is used, even if "+
-			"a repeat is rejected: repeat the command with %s to learn the outcome", err, tx.resendFlags())
-		err = cmdutil.UnknownOutcomeError{Err: err}
-	case tx.Error.Code == api.CodeBadNonce && tx.Nonce != nil && tx.Salt == "":
-		tx.Outcome = "rejected"
-		err = fmt.Errorf("%w; an earlier run without --nonce may have succeeded: to check, add the --salt that the "+
-			"earlier run printed", err)
+	case out.Error.Code == api.CodeReceiptGone:
+		advice = "check the balances to learn whether the transaction executed"
+	// A resend that no node has examined says nothing about the first attempt.
+	case f.sameTx && !f.dryRun && (unknown || !rejected):
+		advice = "the transaction may still execute until its nonce is used, even if a repeat is rejected: " +
+			"repeat the command to learn the outcome"
+	case unknown && f.repeatable:
+		advice = "repeat the command"
+	case unknown:
+		advice = "the transaction may still execute, and only a command with --idempotency-key is safe to repeat"
 	case rejected:
-		tx.Outcome = "rejected"
+		out.Outcome = "rejected"
 	default:
-		tx.Outcome = "not_sent"
+		out.Outcome = "not_sent"
 	}
-	return f.printFailure(cmd, tx, err)
+	if advice != "" {
+		err = cmdutil.UnknownOutcomeError{Err: fmt.Errorf("%w; %s", err, advice)}
+	}
+	return f.printFailure(cmd, out, err)
 }
 
 // printFailure prints outcome if --json is set, and returns err.

@@ -118,7 +118,7 @@ func newUpgradeCancelCmd(p *cmdutil.Program) *cobra.Command {
 
 func newUpgradeConfirmCmd(p *cmdutil.Program) *cobra.Command {
 	var (
-		tx TxFlags
+		tx = TxFlags{repeatable: true}
 		to string
 		at uint64
 	)
@@ -128,7 +128,7 @@ func newUpgradeConfirmCmd(p *cmdutil.Program) *cobra.Command {
 		Args:  cobra.NoArgs,
 		Long: "confirm signs the pending upgrade proposal with a listener's or approver's key. It fails unless\n" +
 			"the proposal is for the version given in --to.\n" +
-			unkeyedTxHelp,
+			repeatableTxHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("proposed-at") {
 				open, err := tx.pendingProposal(cmd.Context(), to)

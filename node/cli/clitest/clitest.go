@@ -49,14 +49,6 @@ func Run(t *testing.T, p Program, args ...string) (code int, stdout, stderr stri
 	return code, out.String(), stderr
 }
 
-// stripResendFlags removes the lines that a tx command prints before it sends a transaction, which are not errors.
-func stripResendFlags(stderr string) string {
-	for strings.HasPrefix(stderr, "sending: ") {
-		_, stderr, _ = strings.Cut(stderr, "\n")
-	}
-	return stderr
-}
-
 // MustSucceed runs a command that must succeed, and returns its stdout.
 func MustSucceed(t *testing.T, p Program, args ...string) string {
 	t.Helper()
@@ -91,7 +83,7 @@ func MustFail(t *testing.T, p Program, args ...string) string {
 	if code != 1 {
 		t.Errorf("baton %v: status %d, stdout %q", args, code, stdout)
 	}
-	stderr = stripResendFlags(stderr)
+	stderr = stderr
 	if strings.Count(stderr, "\n") != 1 || !strings.HasSuffix(stderr, "\n") || !strings.HasPrefix(stderr, "baton: ") {
 		t.Errorf("baton %v: stderr is not one line: %q", args, stderr)
 	}

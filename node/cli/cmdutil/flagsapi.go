@@ -3,14 +3,19 @@ package cmdutil
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net/url"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
+	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
@@ -77,6 +82,41 @@ func (f *APIFlags) Open(parent context.Context) (ctx context.Context, c *client.
 	}
 	ctx, cancel := context.WithTimeout(parent, f.Timeout)
 	return ctx, c, func() { cancel(); c.Close() }, nil
+}
+
+// IsLocal reports whether the nodes are a development chain, or are all on loopback and are sent no token. A token
+// indicates a real cluster, which may be reached through a tunnel or from one of its own machines.
+func (f *APIFlags) IsLocal() bool {
+	if f.Program.devChain != nil {
+		return true
+	}
+	token, err := f.token.secret()
+	return err == nil && token == "" && !slices.ContainsFunc(f.URLs, func(text string) bool {
+		u, err := url.Parse(strings.TrimSpace(text))
+		return err != nil || !config.IsLoopback(u.Hostname())
+	})
+}
+
+// CommandLine returns the current command for an error message, quoted for a shell and with a placeholder for the
+// token. It returns false if printing the error would alter an argument, such as one with a line break. Call it only
+// after [APIFlags.Open], which refuses addresses that contain credentials.
+func (f *APIFlags) CommandLine() (string, bool) {
+	const placeholder = "TOKEN"
+	words := []string{f.Program.Name}
+	token := f.token.text
+	hide := token != "" && !strings.HasPrefix(token, config.FilePrefix)
+	for _, arg := range f.Program.Args {
+		switch {
+		case hide && arg == token:
+			words = append(words, placeholder)
+		case hide && arg == "--token="+token:
+			words = append(words, "--token", placeholder)
+		default:
+			words = append(words, shellquote.Word(arg))
+		}
+	}
+	command := strings.Join(words, " ")
+	return command, OneLine(errors.New(command)) == command
 }
 
 // Bridges returns the bridges of the chain.

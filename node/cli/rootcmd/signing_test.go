@@ -54,7 +54,6 @@ func TestTxRefusesInputThatItWouldAlter(t *testing.T) {
 		{pay + " --account=", "--account is empty"},
 		{pay + " --save=", "--save is empty"},
 		{pay + " --asset \xff", "--asset is not valid UTF-8"},
-		{pay + " --salt \xff", "--salt is not valid UTF-8"},
 		{pay + " --max-height 010", "without leading zeros"},
 		{pay + " --nonce 0x1", "want a decimal number"},
 		{"tx set-threshold --threshold 010", "without leading zeros"},
@@ -113,7 +112,7 @@ func TestTxExplainsNestedFields(t *testing.T) {
 func TestTxSignsItsInputExactly(t *testing.T) {
 	s := newOfflineSigner(t)
 	for command, want := range map[string]string{
-		"tx entry --text= --salt= --token= --nonce 1":         `"text":""`,
+		"tx entry --text= --token= --nonce 1":                 `"text":""`,
 		"tx entry --count 18446744073709551615":               `"count":18446744073709551615`,
 		`tx entry --notes [{"DAY":"a","unknown":1}]`:          `[{"DAY":"a","unknown":1}]`,
 		`tx send --message {"type":"a","n":9007199254740993}`: `{"type":"a","n":9007199254740993}`,

@@ -1,6 +1,7 @@
 package rootcmd
 
 import (
+	"crypto/rand"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -29,6 +30,9 @@ func TestTokens(t *testing.T) {
 	pay := func(url string, more ...string) []string {
 		return append([]string{"tx", "transfer", "--api", url, "--key", me, "--to", receiver, "--amount", "1"}, more...)
 	}
+	payOrder := func(url string, more ...string) []string { // a token makes the idempotency key mandatory
+		return pay(url, append(more, "--idempotency-key", rand.Text())...)
+	}
 	mustSucceed(t, pay(at(host))...)
 
 	lines := map[string]string{}
@@ -46,7 +50,7 @@ func TestTokens(t *testing.T) {
 	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "changed: api.auth")
 	shop := "file:" + filepath.Join(home, "shop")
 	clitest.MustContain(t, mustFail(t, pay(at(host))...), "--token", "bad_token")
-	clitest.MustContain(t, mustSucceed(t, pay(at(host), "--token", shop)...), "block 2")
+	clitest.MustContain(t, mustSucceed(t, payOrder(at(host), "--token", shop)...), "block 2")
 	clitest.MustContain(t, mustSucceed(t, "block", "show", "latest", "--config", conf), "(verified)")
 	for path, method := range map[string]string{"states": http.MethodGet, "report": http.MethodPost} {
 		req, _ := http.NewRequestWithContext(t.Context(), method, "http://"+host+":7003/sync/v1/"+path, nil)
@@ -61,17 +65,17 @@ func TestTokens(t *testing.T) {
 		section(file, "api")["auth"] = tokens
 	})
 	replica := start(t, replicaConf)
-	clitest.MustContain(t, mustSucceed(t, pay(at(own), "--token", shop)...), "block 3")
+	clitest.MustContain(t, mustSucceed(t, payOrder(at(own), "--token", shop)...), "block 3")
 	clitest.MustContain(t, mustFail(t, pay(at(own))...), "bad_token")
 
 	install("shop is revoked")
 	clitest.MustContain(t, mustFail(t, "reload", "--config", conf), "api.auth", "line 1")
-	mustSucceed(t, pay(at(host), "--token", shop)...)
+	mustSucceed(t, payOrder(at(host), "--token", shop)...)
 	install(lines["replica"])
 	mustRemark(t, []string{"config", "check", "--config", conf}, "api.auth file has changed")
 	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "changed: api.auth")
 	t.Setenv("BATON_TOKEN", shop)
-	clitest.MustContain(t, mustFail(t, pay(at(host))...), "unknown token: the token is not in the api.auth")
+	clitest.MustContain(t, mustFail(t, pay(at(host), "--dry-run")...), "unknown token: the token is not in the api.auth")
 
 	_, replicaLog := replica.wait(t)
 	_, log := processor.wait(t)

@@ -113,34 +113,21 @@ func TestTransferPayload(t *testing.T) {
 		`"max_height":99`)
 }
 
-// Running the same command twice creates two different transactions. The flags that are printed after an unknown
-// outcome resend exactly the first transaction.
-func TestResendAfterUnknownOutcome(t *testing.T) {
+// Running a command twice creates two different transactions, unless it has a --nonce.
+func TestNonceResendsTheSameTransaction(t *testing.T) {
 	file, _ := newKeyFile(t)
-	transfer := func(node *fakeNode, more ...string) []string {
-		return append([]string{
-			"tx", "transfer", "--api", clitest.Serve(t, node.serve), "--key", file, "--to", receiver, "--amount", "5",
-		}, more...)
+	node := &fakeNode{t: t, response: final(t)}
+	url := clitest.Serve(t, node.serve)
+	for _, flags := range []string{"", "", "--nonce 7", "--nonce 7"} {
+		mustSucceed(t, append(strings.Fields("tx transfer --amount 5 "+flags), "--api", url, "--key", file,
+			"--to", receiver)...)
 	}
-	var first atomic.Pointer[block.Tx]
-	timeOut := refusal(t, http.StatusGatewayTimeout, api.CodeUnknownOutcome, "took too long")
-	slow := &fakeNode{t: t, response: func(w http.ResponseWriter, tx *block.Tx) {
-		first.Store(tx)
-		timeOut(w, tx)
-	}}
-	_, _, message := clitest.Run(t, batonProgram(), transfer(slow, "--timeout", "2s")...)
-	flags := strings.Fields(regexp.MustCompile(`--nonce \d+ --salt \w+`).FindString(message))
-
-	well := &fakeNode{t: t, response: final(t)}
-	mustSucceed(t, transfer(well, flags...)...)
-	mustSucceed(t, transfer(well)...)
-	if resent, second := well.txs[0].Hash(), well.txs[1].Hash(); resent != first.Load().Hash() || second == resent {
-		t.Errorf("first %s, resent with %q %s, second payment %s", first.Load().Hash(), flags, resent, second)
+	if node.txs[0].Hash() == node.txs[1].Hash() || node.txs[2].Hash() != node.txs[3].Hash() {
+		t.Errorf("want two payments and one resend, got %v", node.txs)
 	}
-	clitest.MustContain(t, mustFail(t, transfer(well, "--salt", "x")...), "--salt requires --nonce")
 }
 
-// A command that loses its nonce signs a replacement with the same --max-height, and prints flags that resend it.
+// A command that loses its nonce signs a replacement with the same --max-height.
 func TestTransferReplacesDeadTransaction(t *testing.T) {
 	var taken atomic.Bool
 	node := &fakeNode{t: t, response: func(w http.ResponseWriter, tx *block.Tx) {
@@ -155,15 +142,11 @@ func TestTransferReplacesDeadTransaction(t *testing.T) {
 		"tx", "transfer", "--api", clitest.Serve(t, node.serve), "--key", file, "--to", receiver, "--amount", "5",
 		"--max-height", "99",
 	}
-	status, _, stderr := clitest.Run(t, batonProgram(), args...)
-	flags := regexp.MustCompile(`--nonce \d+ --salt \w+`).FindAllString(stderr, -1)
-	if status != 0 || len(flags) != 2 {
-		t.Fatalf("status %d: %s", status, stderr)
+	mustSucceed(t, args...)
+	if len(node.txs) != 2 {
+		t.Fatalf("sent %d transactions, want 2", len(node.txs))
 	}
-	mustSucceed(t, append(args, strings.Fields(flags[1])...)...)
-	if node.txs[2].Hash() != node.txs[1].Hash() {
-		t.Errorf("resent %s, want %s", node.txs[2].Payload, node.txs[1].Payload)
-	}
+	clitest.MustContain(t, string(node.txs[1].Payload), `"max_height":99`)
 }
 
 func TestSendAnyMessage(t *testing.T) {
@@ -223,12 +206,12 @@ func TestTransferOutcomes(t *testing.T) {
 	}{
 		"final":                 {final(t), "", "final", 0, nil},
 		"rejected":              {overdraft, "", "rejected", 1, []string{"rejected", "balance is 3,; 5 is more"}},
-		"nonce":                 {badNonce, "--nonce 7", "rejected", 1, []string{"bad_nonce", "--salt that the earlier run printed"}},
-		"unknown outcome":       {tooSlow, "--timeout 2s", "unknown", 3, []string{"command with --nonce 7 --salt "}},
+		"nonce":                 {badNonce, "--nonce 7", "rejected", 1, []string{"bad_nonce"}},
+		"unknown outcome":       {tooSlow, "--timeout 2s", "unknown", 3, []string{"--idempotency-key"}},
 		"receipt gone":          {gone, "", "unknown", 3, []string{"check the balances"}},
 		"receipt gone, --nonce": {gone, "--nonce 7", "unknown", 3, []string{"check the balances"}},
 		"refused request":       {badToken, "", "not_sent", 1, []string{"bad_token"}},
-		"refused resend":        {badToken, "--nonce 7 --salt x", "unknown", 3, []string{"bad_token"}},
+		"refused resend":        {badToken, "--nonce 7", "unknown", 3, []string{"bad_token"}},
 		"no leader": {
 			noLeader, "--nonce 7 --timeout 2s", "unknown", 3, []string{"no node accepted the request", "no_leader"},
 		},
@@ -238,7 +221,7 @@ func TestTransferOutcomes(t *testing.T) {
 			node := &fakeNode{t: t, response: tt.response}
 			status, stdout, stderr := clitest.Run(t, batonProgram(),
 				args(clitest.Serve(t, node.serve), strings.Fields("--json "+tt.flags)...)...)
-			clitest.MustContain(t, stderr, append(tt.want, "resend with --nonce 7")...)
+			clitest.MustContain(t, stderr, tt.want...)
 			var got struct {
 				Outcome string     `json:"outcome"`
 				Hash    block.Hash `json:"hash"`
@@ -247,8 +230,11 @@ func TestTransferOutcomes(t *testing.T) {
 			node.mu.Lock()
 			defer node.mu.Unlock()
 			// A second transaction would be a no-op, which costs a fee.
-			if status != tt.status || got.Outcome != tt.outcome || len(node.txs) != 1 || got.Hash != node.txs[0].Hash() {
-				t.Errorf("status %d after %d transactions: %s", status, len(node.txs), stdout)
+			if status != tt.status || got.Outcome != tt.outcome || len(node.txs) != 1 {
+				t.Fatalf("status %d after %d transactions: %s", status, len(node.txs), stdout)
+			}
+			if status != 1 && got.Hash != node.txs[0].Hash() {
+				t.Errorf("got %s, want the hash %s", stdout, node.txs[0].Hash())
 			}
 		})
 	}
@@ -267,5 +253,5 @@ func TestRefusedCosignHasUnknownOutcome(t *testing.T) {
 	if status != exitUnknownOutcome {
 		t.Errorf("status %d: %s", status, stderr)
 	}
-	clitest.MustContain(t, stderr, "bad_token", "the same file")
+	clitest.MustContain(t, stderr, "bad_token", "repeat the command")
 }

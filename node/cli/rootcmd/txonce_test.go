@@ -92,7 +92,7 @@ func TestUnsettledKeyExitsWithStatus3(t *testing.T) {
 	for _, command := range []string{
 		"cancel-key",
 		"transfer --amount 5 --to " + receiver,
-		"transfer --amount 5 --to " + chain.ModuleAccount("shop", "fees").String(), // valid only without a bridge
+		"transfer --amount 5 --to " + chain.ModuleAccount("shop", "fees").String(), // requires a lookup
 	} {
 		args := append(strings.Fields("tx "+command), "--api", url, "--key", file, "--idempotency-key", "k", "--json")
 		status, stdout, stderr := clitest.Run(t, batonProgram(), args...)

@@ -223,7 +223,7 @@ func TestUpgradeMistakes(t *testing.T) {
 		t.Helper()
 		before := status()
 		code, stdout, stderr := u.newer.run(t, args...)
-		errorLines := strings.Count(stderr, "\n") - strings.Count(stderr, "sending: ") - strings.Count(stderr, "progress: ")
+		errorLines := strings.Count(stderr, "\n") - strings.Count(stderr, "progress: ")
 		if code != 1 || errorLines != 1 || !strings.Contains(stderr, want) {
 			t.Errorf("%v: status %d, %s%s, want %q", args, code, stdout, stderr, want)
 		}

@@ -35,12 +35,17 @@ func (l *Load) PayLate(ctx context.Context, away func(client.Receipt)) {
 		Client: b.account, Group: l.cfg.Groups, Kind: Transfer, Account: b.account, To: l.burstPayee(b.account),
 		Amount: 1, Nonce: b.nonce, Call: l.now(), Tries: 1, Outcome: Done,
 	}
+	payee := l.Accounts[op.To].Key.Public().(ed25519.PublicKey)
+	message, err := client.Transfer{To: payee, Amount: "1"}.Message()
+	if err != nil {
+		l.reportViolation("build a payment: %v", err)
+		return
+	}
 	var got client.Receipt
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		to := l.Accounts[op.To].Key.Public().(ed25519.PublicKey)
-		got, err = cl.NewSender(l.Accounts[op.Account].Key).Transfer(ctx, client.Transfer{To: to, Amount: "1"})
+		got, err = cl.NewSender(l.Accounts[op.Account].Key).Send(ctx, message)
 	}()
 	select {
 	case op.Receipt = <-network.lost:

@@ -126,7 +126,9 @@ func (b *bridgedCluster) prune() {
 				return b.Nodes[0].GetJSON(b.t.Context(), time.Minute, "/v1/status", &status) == nil && status.Base > 1
 			})
 		}
-		_, err := sender.Transfer(b.t.Context(), client.Transfer{To: self[:], Asset: "ETH", Amount: "1"})
+		message, err := client.Transfer{To: self[:], Asset: "ETH", Amount: "1"}.Message()
+		noError(b.t, err)
+		_, err = sender.Send(b.t.Context(), message)
 		noError(b.t, errors.Join(err, b.Nodes[0].GetJSON(b.t.Context(), time.Minute, "/v1/status", &status)))
 	}
 }

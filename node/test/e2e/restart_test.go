@@ -94,8 +94,9 @@ func TestRestartContinuesFromTheLastBlock(t *testing.T) {
 	c, err := r.Client(0)
 	r.ok(err)
 	payment := client.Transfer{To: config.PublicKey(r.load.Accounts[1].Key), Amount: "1"}
-	receipt, err := c.NewSender(r.load.Accounts[0].Key).Transfer(r.ctx, payment)
+	receipt, err := c.NewSender(r.load.Accounts[0].Key).Transfer(r.ctx, "after the restart", payment)
 	r.ok(err)
+	r.ok(receipt.Reason)
 	next, err := c.Block(r.ctx, receipt.Height)
 	r.ok(err)
 	if next.ParentHash != before.TipHash {

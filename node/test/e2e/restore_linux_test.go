@@ -125,11 +125,13 @@ func TestRestoreDuringExport(t *testing.T) {
 		acknowledged time.Time
 	}
 	var payments []payment
+	message, err := transfer.Message()
+	s.must(err)
 	running.Go(func() {
 		const paymentsPerSecond = 10
 		sender := nodes.NewSender(key)
 		for range time.Tick(time.Second / paymentsPerSecond) {
-			receipt, err := sender.Transfer(ctx, transfer)
+			receipt, err := sender.Send(ctx, message)
 			if err != nil {
 				if ctx.Err() == nil {
 					t.Error(err)
@@ -161,7 +163,7 @@ func TestRestoreDuringExport(t *testing.T) {
 	t.Log(s.restore())
 	resumed, cancelResumed := context.WithTimeout(t.Context(), s.patience)
 	defer cancelResumed()
-	_, err = nodes.NewSender(key).Transfer(resumed, transfer)
+	_, err = nodes.NewSender(key).Send(resumed, message)
 	s.must(err)
 	t.Logf("the first new receipt arrived %.1f s after `restore` started", time.Since(began).Seconds())
 

@@ -31,8 +31,12 @@ func TestRejectionEndsTheWaitBehindIt(t *testing.T) {
 					if i == overdraft {
 						payment.Amount, want = "1000000000000000", client.ErrRejected
 					}
+					message, err := payment.Message()
+					if err != nil {
+						s.t.Fatal(err)
+					}
 					wg.Go(func() {
-						if _, err := sender.Transfer(s.t.Context(), payment); !errors.Is(err, want) {
+						if _, err := sender.Send(s.t.Context(), message); !errors.Is(err, want) {
 							s.t.Errorf("%s: call %d: got %v, want %v", u.first.id, i, err, want)
 						} else if err == nil {
 							s.paid.Add(1)

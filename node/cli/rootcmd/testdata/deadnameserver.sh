@@ -32,5 +32,5 @@ timeout 60 sh -c 'until "$B" status --api http://10.66.0.1:7002 2>&1 | grep "nod
 serve 10.66.0.53 dead &
 until ss -lnu | grep -q 10.66.0.53:53; do sleep 0.1; done
 serve 10.66.0.54 alive &
-"$B" tx transfer --api http://n1.test:7002 --timeout 2m --key "$D/me.json" --to "$(printf %064x 1)" --amount 1 \
-	--idempotency-key "$SRANDOM"
+"$B" tx transfer --api http://n1.test:7002 --timeout 2m --key "$D/me.json" --amount 1 \
+	--to "$("$B" key show --key "$D/me.json")" --idempotency-key "$(date +%s%N)"

@@ -16,8 +16,8 @@ for i in 1 2 3; do
 	pids[i]=$!
 done
 trap 'cat "$D"/log? >&2' ERR
-pay() { "$B" tx transfer --api https://api.test:7002 --timeout 2m --key "$D/me.json" --to "$(printf %064x 1)" --amount 1 \
-	--idempotency-key "$SRANDOM"; }
+pay() { "$B" tx transfer --api https://api.test:7002 --timeout 2m --key "$D/me.json" --amount 1 \
+	--to "$("$B" key show --key "$D/me.json")" --idempotency-key "$(date +%s%N)"; }
 "$B" status --config "$D/c/node1/config.json" --wait 2m >/dev/null
 pay
 

@@ -21,8 +21,8 @@ eventually() {
 }
 says() { baton "${@:2}" 2>&1 | grep -- "$1"; }
 counted() { on "$1" nft list counter inet firewall "$2" | grep -q 'packets [1-9]'; }
-pay() { "$B" tx transfer --api 'https://[fd00::1]:7002' --timeout 2m --key "$D/me.json" --to "$(printf %064x 1)" --amount 1 \
-	--idempotency-key "$SRANDOM"; }
+pay() { "$B" tx transfer --api 'https://[fd00::1]:7002' --timeout 2m --key "$D/me.json" --amount 1 \
+	--to "$("$B" key show --key "$D/me.json")" --idempotency-key "$(date +%s%N)"; }
 
 "$B" init --out "$D/c" --hosts fd00::1,fd00::2,fd00::3=fd00::33 --fund "$("$B" key new --out "$D/me.json")=10" >/dev/null
 export SSL_CERT_FILE="$D/c/ca.pem" BATON_TOKEN="file:$D/c/replica.token"

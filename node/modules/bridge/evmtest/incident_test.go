@@ -96,7 +96,7 @@ func TestInnocentHolders(t *testing.T) {
 		r.invent(4000)
 		for _, to := range []chain.PublicKey{accountOf(user), accountOf(other)} {
 			gift := client.Transfer{To: to[:], Asset: "ETH", Amount: "2000"}
-			_, err := r.api.NewSender(stranger).Transfer(t.Context(), gift)
+			err := sendTransfer(t.Context(), r.api.NewSender(stranger), gift)
 			r.check(err)
 		}
 		r.resolve(0, inAccount(user, 2000), inAccount(other, 2100))
@@ -115,7 +115,7 @@ func TestRolesOutlastAnInvalidBlock(t *testing.T) {
 		r.awaitBalance(user, 1000)
 		local := accountOf(stranger)
 		theft := client.Transfer{To: local[:], Asset: "ETH", Amount: "5"}
-		_, err := r.api.NewSender(stranger).Transfer(t.Context(), theft)
+		err := sendTransfer(t.Context(), r.api.NewSender(stranger), theft)
 		r.check(err)
 		roles := []*localnet.Node{r.listener, r.approvers[0], r.submitter}
 		for _, n := range roles {

@@ -1,6 +1,7 @@
 package evmtest
 
 import (
+	"context"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -43,7 +44,7 @@ func TestQuorumsAndTwins(t *testing.T) {
 			return len(slices.DeleteFunc(r.bridge().Listeners, behind)) == 2
 		})
 		to := accountOf(gas)
-		_, err := r.api.NewSender(user).Transfer(t.Context(), client.Transfer{To: to[:], Asset: "ETH", Amount: "100"})
+		err := sendTransfer(t.Context(), r.api.NewSender(user), client.Transfer{To: to[:], Asset: "ETH", Amount: "100"})
 		r.check(err)
 		r.awaitBalance(user, 900)
 
@@ -66,4 +67,13 @@ func TestQuorumsAndTwins(t *testing.T) {
 			t.Errorf("the receiver has %s", got)
 		}
 	})
+}
+
+// sendTransfer sends a transfer without an idempotency key, so that a rejection is an error.
+func sendTransfer(ctx context.Context, s *client.Sender, t client.Transfer) error {
+	message, err := t.Message()
+	if err == nil {
+		_, err = s.Send(ctx, message)
+	}
+	return err
 }

@@ -160,7 +160,6 @@ func run(t *testing.T, prepare string, commands []command) {
 	if err != nil {
 		t.Errorf("%v: %s", err, stderr.String())
 	}
-	out = regexp.MustCompile(`sending: .*\n`).ReplaceAll(out, nil) // the guides omit the tx commands' resend flags
 	// A command prints its progress only if the machine is slow.
 	out = regexp.MustCompile(`progress: .* elapsed\)\n`).ReplaceAll(out, nil)
 	outputs := strings.Split(string(out), mark)[1:]

@@ -140,8 +140,11 @@ func TestObserverConfirmsUpgrade(t *testing.T) {
 		observer := c.start(ServiceConfig{Listener: c.listener}, "", nextLedger())
 		pay := func(from *client.Sender, to chain.PublicKey) {
 			t.Helper()
-			if _, err := from.Transfer(t.Context(),
-				client.Transfer{To: to[:], Asset: chain.NativeAsset, Amount: "1"}); err != nil {
+			message, err := client.Transfer{To: to[:], Amount: "1"}.Message()
+			if err == nil {
+				_, err = from.Send(t.Context(), message)
+			}
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

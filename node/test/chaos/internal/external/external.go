@@ -7,8 +7,10 @@
 package external
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
+	cryptorand "crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -134,7 +136,8 @@ func (c Config) fund(ctx context.Context, to []load.Account) (chainID string, er
 		transfers = append(transfers,
 			client.Transfer{To: a.Key.Public().(ed25519.PublicKey), Amount: strconv.Itoa(balance)})
 	}
-	if _, err := cluster.NewSender(c.Payer).Transfer(ctx, transfers...); err != nil {
+	funded, err := cluster.NewSender(c.Payer).Transfer(ctx, "chaos-"+cryptorand.Text(), transfers...)
+	if err := cmp.Or(err, funded.Reason); err != nil {
 		return "", fmt.Errorf("fund the test accounts, which requires the built-in ledger and a balance of %d: %w",
 			Cost, err)
 	}
