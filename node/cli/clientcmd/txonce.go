@@ -99,8 +99,9 @@ func (f *TxFlags) settlesKey(cmd *cobra.Command) bool {
 type keyOutcome struct {
 	Outcome string `json:"outcome"` // final, canceled, conflict or unknown
 	*client.KeyRecord
-	Events api.TxEvents     `json:"events,omitempty"`
-	Error  *api.ErrorDetail `json:"error,omitempty"`
+	BlockHash block.Hash       `json:"block_hash,omitzero"`
+	Events    api.TxEvents     `json:"events,omitempty"`
+	Error     *api.ErrorDetail `json:"error,omitempty"`
 }
 
 // sendOnce executes message under the idempotency key. It returns an error unless the message was executed, now or
@@ -134,7 +135,7 @@ func (f *TxFlags) cancelKey(cmd *cobra.Command) error {
 	case err != nil:
 		return err
 	case s.Canceled:
-		return f.printRecord(cmd, s.KeyRecord, "")
+		return f.printRecord(cmd, s.KeyRecord, client.Receipt{})
 	}
 	return f.printFailure(cmd, keyOutcome{Outcome: "final", KeyRecord: &s.KeyRecord}, fmt.Errorf(
 		"too late to cancel idempotency key %q: transaction %s was executed in block %d", f.idempotencyKey, s.Hash,
@@ -185,9 +186,10 @@ func (f *TxFlags) reportUnsettled(cmd *cobra.Command, err error) error {
 // eventsTimeout limits how long a command delays a known outcome in order to print the transaction's events.
 const eventsTimeout = 5 * time.Second
 
-// fetchEvents returns the events of a final transaction, which a key's record does not contain. A failure only causes
-// a warning, because the transaction has succeeded even if its receipt is pruned or the nodes are unreachable.
-func (f *TxFlags) fetchEvents(cmd *cobra.Command, hash block.Hash) api.TxEvents {
+// tryFetchReceipt returns the receipt of a final transaction, because a key's record contains neither the block hash
+// nor the events. A failure only causes a warning and an empty receipt, because the transaction has succeeded even if
+// its receipt is pruned or the nodes are unreachable.
+func (f *TxFlags) tryFetchReceipt(cmd *cobra.Command, hash block.Hash) client.Receipt {
 	ctx, cancel := context.WithTimeout(cmd.Context(), eventsTimeout)
 	defer cancel()
 	receipt, err := f.fetchReceipt(ctx, hash)
@@ -195,7 +197,7 @@ func (f *TxFlags) fetchEvents(cmd *cobra.Command, hash block.Hash) api.TxEvents 
 		f.API.Program.Warn(cmd,
 			[]string{"the transaction is final, but its events are unavailable: " + cmdutil.OneLine(err)})
 	}
-	return receipt.Events
+	return receipt
 }
 
 func (f *TxFlags) fetchReceipt(ctx context.Context, hash block.Hash) (client.Receipt, error) {
@@ -207,14 +209,18 @@ func (f *TxFlags) fetchReceipt(ctx context.Context, hash block.Hash) (client.Rec
 	return c.Receipt(ctx, hash)
 }
 
-// printRecord prints the record of a key that has the requested outcome, followed by events.
-func (f *TxFlags) printRecord(cmd *cobra.Command, record client.KeyRecord, events api.TxEvents) error {
-	out := keyOutcome{Outcome: "final", KeyRecord: &record, Events: events}
+// printRecord prints the record of a key that has the requested outcome, and what receipt adds to it.
+func (f *TxFlags) printRecord(cmd *cobra.Command, record client.KeyRecord, receipt client.Receipt) error {
+	out := keyOutcome{Outcome: "final", KeyRecord: &record, Events: receipt.Events}
 	if record.Canceled {
 		out.Outcome = "canceled"
 	}
-	if err := output.Result(cmd, f.AsJSON, out, "%s: transaction %s has index %d in block %d\n%s",
-		out.Outcome, record.Hash, record.Index, record.Height, formatEvents(events)); err != nil {
+	var blockHash string
+	if receipt.Height == record.Height {
+		out.BlockHash, blockHash = receipt.BlockHash, fmt.Sprintf(" (%s)", receipt.BlockHash)
+	}
+	if err := output.Result(cmd, f.AsJSON, out, "%s: transaction %s has index %d in block %d%s\n%s",
+		out.Outcome, record.Hash, record.Index, record.Height, blockHash, formatEvents(receipt.Events)); err != nil {
 		err = fmt.Errorf("print the record of transaction %s: %w", record.Hash, err)
 		return cmdutil.UnknownOutcomeError{Err: err}
 	}

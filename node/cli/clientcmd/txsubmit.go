@@ -39,14 +39,14 @@ type txFailure struct {
 }
 
 // send signs a transaction containing message, resends it until it is final, and prints the receipt. With an
-// idempotency key, it prints the key's record and the transaction's events instead.
+// idempotency key, it prints the key's record instead, with the transaction's block hash and events.
 func (f *TxFlags) send(cmd *cobra.Command, message json.RawMessage) error {
 	if f.settlesKey(cmd) {
 		record, err := f.sendOnce(cmd, message)
 		if err != nil {
 			return err
 		}
-		return f.printRecord(cmd, record, f.fetchEvents(cmd, record.Hash))
+		return f.printRecord(cmd, record, f.tryFetchReceipt(cmd, record.Hash))
 	}
 	receipt, err := f.Submit(cmd, message)
 	if err != nil {

@@ -86,7 +86,7 @@ func TestTokens(t *testing.T) {
 
 // The files of `init --hosts` require tokens and TLS, and never start a chain by themselves.
 func TestNetworkedClusterIsProtected(t *testing.T) {
-	clitest.MustContain(t, inNamespaces(t, "protected.sh"), "block 1", "block 2", "block 3")
+	clitest.MustContain(t, inNamespaces(t, "protected.sh"), "block 1 (", "block 2 (", "block 3 (")
 }
 
 func TestConfigCheckRefusesOpenListeners(t *testing.T) {

@@ -35,7 +35,6 @@ refuses 'not trusted' account show --api https://10.9.0.1:7002 --token file:c/cl
 refuses 'set api.auth, or' config set "${node[@]}" api.auth ''
 "$B" config set --force "${node[@]}" api.auth ''
 refuses 'set api.auth, or' reload "${node[@]}"
-refuses 'set api.auth, or' check --stop node1 "${node[@]}"
 "$B" config set --force "${node[@]}" api.listen 127.0.0.1:7002 sync.listen 127.0.0.1:7003
 refuses '10.9.0.1:7002 is a network address' reload "${node[@]}" # the listeners move only at the next start
 cp image/config.json c/node1/

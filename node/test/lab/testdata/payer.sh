@@ -20,10 +20,12 @@ retry() {
 	done
 }
 
+# Nobody owns the payee's account, so `tx transfer` would refuse it.
 pay() {
 	while :; do
-		baton tx transfer --api https://10.0.0.1:7002,https://10.0.0.2:7002,https://10.0.0.3:7002 --timeout 5s \
-			--key me.json --to "$(printf %064x 1)" --amount 1 --idempotency-key "$SRANDOM$SRANDOM" >>receipts || sleep 0.2
+		baton tx send --api https://10.0.0.1:7002,https://10.0.0.2:7002,https://10.0.0.3:7002 --timeout 5s \
+			--message "$(printf '{"type":"transfer","to":"%064x","asset":"native","amount":"1"}' 1)" \
+			--key me.json --idempotency-key "$SRANDOM$SRANDOM" >>receipts || sleep 0.2
 	done
 }
 
@@ -84,7 +86,7 @@ survived() {
 	verify retry
 }
 
-all_vote() { baton status --api https://10.0.0.1:7002 --token file:monitor.token | grep '^OK: 3 of 3 voters'; }
+all_vote() { baton status --api https://10.0.0.1:7002 --token file:cluster/monitor.token | grep '^OK: 3 of 3 voters'; }
 
 healthy() {
 	retry all_vote
