@@ -33,6 +33,9 @@ func (b *Backup) validate(p *settings.Problems) {
 	if enabled, err := parseBool(b.To); err == nil && !enabled {
 		p.Add("backup.to", b.To, `a directory, s3://BUCKET/PATH, or "" to turn backups off`)
 	}
+	if _, _, err := settings.ParseBucketURL(b.To); err != nil && settings.IsBucketURL(b.To) {
+		p.Add("backup.to", b.To, "s3://BUCKET or s3://BUCKET/PATH, with any credentials in object_store")
+	}
 	p.CheckRange("backup.keep_days", b.KeepDays, 1, 100_000)
 }
 

@@ -4,7 +4,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,7 +16,8 @@ import (
 // writes to the database. Any other node with Database set only reads from it.
 type Index struct {
 	// Database is "sqlite:FILE", "postgres://USER:PASSWORD@HOST/DATABASE", or file:PATH to read one of these from the
-	// first line of a file. An indexer defaults to the SQLite database index.sqlite in data_dir.
+	// first line of a file. Percent-encode any special characters in the password. An indexer defaults to the SQLite
+	// database index.sqlite in data_dir.
 	Database string `json:"database"`
 	// Webhooks lists the HTTP endpoints to which an indexer delivers events.
 	Webhooks []Webhook `json:"webhooks"`
@@ -71,8 +71,8 @@ func (c *Config) validateIndex(p *settings.Problems) {
 		if slices.ContainsFunc(c.Index.Webhooks[:i], func(other Webhook) bool { return other.Name == w.Name }) {
 			p.Add(field+"name", w.Name, "a unique name")
 		}
-		if u, err := url.Parse(w.URL); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-			p.Add(field+"url", "(hidden)", "an http or https URL")
+		if err := settings.CheckEndpoint(w.URL); err != nil {
+			p.Add(field+"url", "(hidden)", "%v", err)
 		}
 		if !isFileRef(w.Secret) {
 			p.Add(field+"secret", "(hidden)", "file:PATH, because a config must not contain the secret itself")
@@ -135,6 +135,9 @@ func (n *Node) loadIndex(s *secretReader) (err error) {
 	c := n.Config
 	if n.Database, err = c.databaseURL(s); err != nil {
 		return err
+	}
+	if err := settings.CheckPassword(n.Database); err != nil && !strings.HasPrefix(n.Database, sqlitePrefix) {
+		return &settings.FieldError{Field: "index.database", Value: "(hidden)", Want: err.Error()}
 	}
 	for i, w := range c.Index.Webhooks {
 		line, err := c.readFirstLine(s, w.Secret)

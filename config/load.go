@@ -33,6 +33,15 @@ type Program struct {
 	// Modules are the modules built into the binary. Each parses its own section of the genesis file, and a file that
 	// contains a section for any other module is rejected.
 	Modules []chain.Module
+	// Checkers are the modules that have their own rules for a node's settings.
+	Checkers []Checker
+}
+
+// Checker is implemented by a module with settings that only it can check, such as a URL that its driver parses.
+type Checker interface {
+	// CheckConfig returns an error if the module could not start with n. It must not contact any server, and the error
+	// must not contain secrets.
+	CheckConfig(n *Node) error
 }
 
 // String returns the name.

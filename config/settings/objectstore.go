@@ -53,3 +53,31 @@ func CheckRegion(text string) error {
 	}
 	return nil
 }
+
+var (
+	bucketPattern = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
+	prefixPattern = regexp.MustCompile(`^[A-Za-z0-9!_.*'()/=+@:,~-]*$`)
+)
+
+const maxPrefixBytes = 512
+
+// ParseBucketURL splits s3://BUCKET/PREFIX. The returned prefix is empty or ends with a slash.
+func ParseBucketURL(text string) (bucket, prefix string, err error) {
+	rest, ok := strings.CutPrefix(text, BucketScheme)
+	bucket, prefix, _ = strings.Cut(rest, "/")
+	prefix = strings.Trim(prefix, "/")
+	if !ok || !bucketPattern.MatchString(bucket) || strings.Contains(bucket, "..") || len(prefix) > maxPrefixBytes ||
+		!prefixPattern.MatchString(prefix) || strings.Contains(prefix, "//") {
+		return "", "", fmt.Errorf("%s: must be s3://BUCKET or s3://BUCKET/PREFIX",
+			RedactURLs(fmt.Sprintf("%.200q", text)))
+	}
+	for part := range strings.SplitSeq(prefix, "/") {
+		if part == "." || part == ".." {
+			return "", "", fmt.Errorf("%.200q: the prefix must not contain a . or .. path segment", text)
+		}
+	}
+	if prefix != "" {
+		prefix += "/"
+	}
+	return bucket, prefix, nil
+}

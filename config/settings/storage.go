@@ -195,8 +195,7 @@ func (s *Sync) check(p *Problems) {
 // CheckSource returns an error if source is not a valid URL for sync.sources.
 func CheckSource(source string) error {
 	u, err := url.Parse(source)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "" ||
-		u.Fragment != "" || u.User != nil {
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.ContainsAny(source, "@?#") {
 		return errors.New("an http or https URL, such as http://10.0.0.1:7003")
 	}
 	return nil

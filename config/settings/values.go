@@ -3,10 +3,8 @@ package settings
 import (
 	"fmt"
 	"net/netip"
-	"net/url"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -28,37 +26,6 @@ func (e *FieldError) Error() string {
 		value = fmt.Sprintf("%q", e.Value)
 	}
 	return fmt.Sprintf("%s is %s: want %s", e.Field, RedactURLs(value), e.Want)
-}
-
-var (
-	quotedString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
-	// urlLike matches strings that look like a URL, including URLs with a mistyped scheme and strings of the form
-	// user:password@host:port.
-	urlLike = regexp.MustCompile(`://|^(?i:https?):|^\w+:.*@.*:\d`)
-)
-
-// RedactURLs redacts the URLs inside the double-quoted strings of text, which may be JSON. It hides the parts that
-// could contain a password or an API key: the user info, the query, and the path unless it is a database name or a
-// bucket prefix. A redacted URL is deliberately invalid, so validation catches it if it is copied back into a config.
-func RedactURLs(text string) string {
-	return quotedString.ReplaceAllStringFunc(text, func(quoted string) string {
-		value := quoted[1 : len(quoted)-1] // not unescaped: a URL with escapes is partly or fully hidden
-		if !urlLike.MatchString(value) {
-			return quoted
-		}
-		u, err := url.Parse(strings.TrimSuffix(value, ":*")) // strip the wildcard port of api.origins
-		// A password that contains a slash or a question mark would be parsed as a host and a path, so hide the whole
-		// URL if an @ appears after the host.
-		if err != nil || u.Opaque != "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
-			return `"(a hidden URL)"`
-		}
-		harmlessPath := strings.Trim(u.Path, "/") == "" ||
-			slices.Contains([]string{"postgres", "postgresql", "sqlite", "s3"}, u.Scheme)
-		if harmlessPath && u.User == nil && u.RawQuery == "" && u.Fragment == "" {
-			return quoted
-		}
-		return strconv.Quote(u.Scheme + "://" + u.Host + " (the rest is hidden)")
-	})
 }
 
 // Problems collects field errors.

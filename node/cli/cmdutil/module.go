@@ -20,7 +20,7 @@ import (
 
 // Module is an optional feature that can be linked into a binary. The packages bridge, index, s3 and demo in
 // node/modules each provide one. A module also implements one or more of [Commands], [TxCommands], [ChainModule],
-// [NodeModule] and [ObjectStore].
+// [NodeModule], [ObjectStore] and [config.Checker].
 type Module = interface {
 	// Name returns the name of the module's package.
 	Name() string
@@ -94,7 +94,7 @@ func (p *Program) OpenStore(location string, c *config.Config) (backup.Store, er
 	}
 	stores := ModulesImplementing[ObjectStore](p)
 	if len(stores) == 0 {
-		return nil, statemachine.MissingModuleError(location, "s3")
+		return nil, statemachine.MissingModuleError("an s3:// backup store", "s3")
 	}
 	options, err := config.ObjectStoreOptions(c, os.Getenv)
 	if err != nil {

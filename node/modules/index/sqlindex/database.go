@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/url"
 	"slices"
 	"strconv"
@@ -32,6 +33,16 @@ type database struct {
 	writer, reader *sql.DB
 }
 
+// CheckDatabase returns the error that [Attach] would return for an invalid [Config.Database]. It does not connect to
+// the database or create it.
+func CheckDatabase(postgres PostgresDriver, location string) error {
+	d, err := openDatabase(postgres, location, "", false)
+	if err != nil {
+		return fmt.Errorf("index.database: %w", err)
+	}
+	return d.close()
+}
+
 // openDatabase opens the database at location, "sqlite:FILE" or "postgres://…", without connecting to it yet. session
 // is the PostgreSQL application_name for the writer's sessions. An SQLite file is created only if writes is true.
 func openDatabase(postgres PostgresDriver, location, session string, writes bool) (*database, error) {
@@ -42,8 +53,12 @@ func openDatabase(postgres PostgresDriver, location, session string, writes bool
 		return nil, errors.New(`this binary has no PostgreSQL driver: want "sqlite:FILE"`)
 	}
 	name, writer, reader, err := postgres.Open(location, session)
+	if unreadable, ok := errors.AsType[*fs.PathError](err); ok { // a file that the URL names, such as sslrootcert
+		return nil, unreadable
+	}
 	if err != nil {
-		return nil, errors.New(`want "sqlite:FILE" or a valid "postgres://USER:PASSWORD@HOST/DATABASE"`)
+		return nil, errors.New(`want "sqlite:FILE" or a valid "postgres://USER:PASSWORD@HOST/DATABASE", ` +
+			`with special characters in the password percent-encoded`)
 	}
 	d := &database{
 		name: name, postgres: postgres, writer: writer, reader: reader,

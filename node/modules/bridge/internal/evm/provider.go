@@ -116,7 +116,27 @@ func (p *provider) request(ctx context.Context, result any, method string, param
 	if len(text) > maxResponseBytes {
 		return errTooLarge
 	}
-	return decodeResponse(text, resp.StatusCode, id, result)
+	err = decodeResponse(text, resp.StatusCode, id, result)
+	if refusal, ok := errors.AsType[*rpcError](err); ok {
+		refusal.Message = hideAPIKey(refusal.Message, req.URL)
+	}
+	return err
+}
+
+// hideAPIKey removes the parts of a provider's URL that may be secret from its message, such as "invalid key 5f0c…".
+func hideAPIKey(message string, u *url.URL) string {
+	const minKeyBytes = 12 // shorter parts are words, such as v3 or mainnet
+	password, _ := u.User.Password()
+	parts := append(strings.Split(u.Path, "/"), password, u.User.Username())
+	for _, values := range u.Query() {
+		parts = append(parts, values...)
+	}
+	for _, part := range parts {
+		if len(part) >= minKeyBytes {
+			message = strings.ReplaceAll(message, part, "(hidden)")
+		}
+	}
+	return message
 }
 
 func decodeResponse(text []byte, status int, id uint64, result any) error {

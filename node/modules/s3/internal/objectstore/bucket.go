@@ -32,7 +32,7 @@ func Open(url string, o Options) (*Bucket, error) {
 }
 
 func open(url string, o Options, transport http.RoundTripper, partBytes int64) (*Bucket, error) {
-	bucket, prefix, err := parseURL(url)
+	bucket, prefix, err := settings.ParseBucketURL(url)
 	if err != nil {
 		return nil, err
 	}

@@ -3,9 +3,6 @@ package objectstore
 import (
 	"cmp"
 	"errors"
-	"fmt"
-	"regexp"
-	"strings"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
@@ -57,32 +54,4 @@ func (o *Options) credentials() (*credentials.Credentials, error) {
 		return nil, errNoCredentials
 	}
 	return found, nil
-}
-
-var (
-	bucketPattern = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
-	prefixPattern = regexp.MustCompile(`^[A-Za-z0-9!_.*'()/=+@:,~-]*$`)
-)
-
-const maxPrefixBytes = 512
-
-// parseURL splits s3://BUCKET/PREFIX. The returned prefix is empty or ends with a slash.
-func parseURL(text string) (bucket, prefix string, err error) {
-	rest, ok := strings.CutPrefix(text, settings.BucketScheme)
-	bucket, prefix, _ = strings.Cut(rest, "/")
-	prefix = strings.Trim(prefix, "/")
-	if !ok || !bucketPattern.MatchString(bucket) || strings.Contains(bucket, "..") || len(prefix) > maxPrefixBytes ||
-		!prefixPattern.MatchString(prefix) || strings.Contains(prefix, "//") {
-		return "", "", fmt.Errorf("%s: must be s3://BUCKET or s3://BUCKET/PREFIX",
-			settings.RedactURLs(fmt.Sprintf("%.200q", text)))
-	}
-	for part := range strings.SplitSeq(prefix, "/") {
-		if part == "." || part == ".." {
-			return "", "", fmt.Errorf("%.200q: the prefix must not contain a . or .. path segment", text)
-		}
-	}
-	if prefix != "" {
-		prefix += "/"
-	}
-	return bucket, prefix, nil
 }
