@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -118,6 +119,15 @@ func (p Program) ReadFile(path string) (*Config, []byte, error) {
 		cfg.private = info.Mode()&0o004 == 0
 	}
 	return cfg, data, nil
+}
+
+// LogsJSON reports whether log.format is json for the config file at path. It ignores all other keys, so that a node can
+// log in that format why its config is invalid.
+func LogsJSON(path string) bool {
+	var file struct{ Log struct{ Format string } }
+	data, _ := ReadFileLimited(path, maxConfigBytes) // without the file, only the environment counts
+	_ = json.Unmarshal(data, &file)
+	return cmp.Or(os.Getenv(EnvName("log.format")), file.Log.Format) == "json"
 }
 
 // decode returns the defaults, overridden by the content of a config file.

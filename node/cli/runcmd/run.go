@@ -66,7 +66,7 @@ func newRunCmd(p *cmdutil.Program) *cobra.Command {
 			logs := logqueue.New(stderr)
 			cmd.SetErr(logs)
 			defer func() {
-				if status := p.PrintError(logs, err); status != 0 {
+				if status := reportFailure(p, logs, file, err); status != 0 {
 					err = cmdutil.ExitError(status)
 				}
 				logs.Close()
@@ -113,6 +113,16 @@ func newRunCmd(p *cmdutil.Program) *cobra.Command {
 	cmd.Flags().BoolVar(&worker, "worker", false, "run as the worker of a supervisor")
 	cobra.CheckErr(cmd.Flags().MarkHidden("worker"))
 	return cmd
+}
+
+// reportFailure is like [cmdutil.Program.PrintError], but writes a JSON line if the config in file asks for a JSON log.
+func reportFailure(p *cmdutil.Program, stderr io.Writer, file string, err error) int {
+	if err == nil || errors.As(err, new(cmdutil.ExitError)) || !config.LogsJSON(file) {
+		return p.PrintError(stderr, err)
+	}
+	log := newLogger(stderr, config.Log{Level: "error", Format: "json"})
+	log.Error().Msg(cmdutil.OneLine(err))
+	return 1
 }
 
 // superviseNode runs the node in a worker process and supervises it. The worker loads the config and reports any

@@ -53,19 +53,21 @@ func Export(ctx context.Context, dataDir string, from, to uint64, state bool) (i
 }
 
 // NewClient returns an HTTP client that sends every request to the admin socket in dataDir. The host in the URL is
-// ignored, so a typical URL is http://admin/status. The body of an error response is an [api.ErrorBody].
+// ignored, so a typical URL is http://admin/status. The body of an error response is an [api.ErrorBody]. A request
+// fails with [ErrFrozen] if the node stops responding.
 func NewClient(dataDir string) *http.Client {
-	return &http.Client{Transport: &http.Transport{
+	return &http.Client{Transport: watchdog{&http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return Dial(ctx, dataDir)
 		},
 		DisableKeepAlives: true,
-	}}
+	}}}
 }
 
-// stripURL removes the placeholder URL that [http.Client] adds to [ErrNoNode]. It returns other errors unchanged.
+// stripURL removes the placeholder URL that [http.Client] adds to [ErrNoNode] and [ErrFrozen]. It returns other errors
+// unchanged.
 func stripURL(err error) error {
-	if u, ok := errors.AsType[*url.Error](err); ok && errors.Is(err, ErrNoNode) {
+	if u, ok := errors.AsType[*url.Error](err); ok && (errors.Is(err, ErrNoNode) || errors.Is(err, ErrFrozen)) {
 		return u.Err
 	}
 	return err
@@ -105,9 +107,7 @@ func CallRaw(ctx context.Context, id, dataDir, method, path string, body io.Read
 	if err != nil {
 		return err
 	}
-	client := NewClient(dataDir)
-	defer client.CloseIdleConnections()
-	resp, err := client.Do(req)
+	resp, err := NewClient(dataDir).Do(req)
 	if err != nil {
 		return fmt.Errorf("%s: %w", id, stripURL(err))
 	}
