@@ -84,6 +84,18 @@ func Assess(c *api.Cluster) Resilience {
 // Available returns the number of voters that can be relied on to acknowledge the next block.
 func (r Resilience) Available() int { return r.Voters - len(r.Unavailable) }
 
+// responding returns the number of voters that [Resilience.describeUnavailable] lists as neither silent nor empty. It
+// can be lower than Alive, which considers only election messages.
+func (r Resilience) responding() int {
+	n := r.Voters
+	for _, v := range r.Unavailable {
+		if v.Reason == reasonSilent || v.Reason == reasonEmpty {
+			n--
+		}
+	}
+	return n
+}
+
 // StopsTolerated returns how many more nodes can stop without halting the chain. It is negative if fewer than a
 // majority of the voters are alive.
 func (r Resilience) StopsTolerated() int {
@@ -104,7 +116,7 @@ func (r Resilience) DiskLossesTolerated() int {
 func (r Resilience) String() string {
 	switch stops, disks := r.StopsTolerated(), r.DiskLossesTolerated(); {
 	case stops < 0:
-		return fmt.Sprintf("%d of %d voters responding, %d needed", r.Alive, r.Voters, r.Quorum)
+		return fmt.Sprintf("%d of %d voters responding, %d needed", r.responding(), r.Voters, r.Quorum)
 	case r.Available() < r.Quorum:
 		return fmt.Sprintf("%d voters, but fewer than a majority are healthy", r.Voters)
 	case len(r.UnderReplicated) == 0:
