@@ -27,6 +27,8 @@ const (
 	viewTimeout = 800 * time.Millisecond
 	// viewRetryDelay is the delay before trying again after all processors have failed.
 	viewRetryDelay = 100 * time.Millisecond
+	// staleViewInterval is how often a replica that is cut off sends its cluster status to its own subscribers.
+	staleViewInterval = 500 * time.Millisecond
 	// preferInterval is how often the replica switches transaction submission back to the processor whose events it is
 	// watching. If that processor stays slow, each switch causes a few transactions to be sent twice.
 	preferInterval = 3 * time.Second
@@ -233,7 +235,7 @@ func (r *Replica) handleEvent(e api.Event) {
 		r.upstream.latest.Store(v)
 		r.upstream.refusal.Store(nil)
 		r.upstream.failure.Store(nil)
-		r.onViewChanged(v)
+		r.publishView()
 		r.follower.raiseTargetHeight(v.highest)
 	case e.TxFailed != nil:
 		r.fullNode.Events.Offer(e)
@@ -242,13 +244,32 @@ func (r *Replica) handleEvent(e api.Event) {
 	}
 }
 
-// onViewChanged updates the leader history, the health monitor and the cluster watchers after a new view has arrived.
-func (r *Replica) onViewChanged(v *clusterView) {
-	r.fullNode.Leaders.Record(v.Leader, core.Term(v.Term), v.at)
-	for _, m := range v.Members {
-		r.fullNode.Leaders.ApplyReport(&m.NodeReport, v.at.Add(-time.Duration(m.ReportAgeMs)*time.Millisecond))
+// publishStaleViews calls [Replica.publishView] periodically while no processor responds, until ctx is canceled.
+// Otherwise the leader history would keep extending the last term, and the cluster watchers would receive nothing.
+func (r *Replica) publishStaleViews(ctx context.Context) {
+	for range wait.Ticks(ctx, staleViewInterval, nil) {
+		if time.Since(r.upstream.view().at) > maxViewAge {
+			r.publishView()
+		}
 	}
-	if _, cutOff := health.FindProblem(r.fullNode.Monitor.Problems(), api.ReasonIsolated); cutOff {
+}
+
+// publishView updates the leader history, the health monitor and the cluster watchers from the latest view. If that
+// view is stale, the leader's term ends at the time when the view arrived.
+func (r *Replica) publishView() {
+	r.publishMu.Lock()
+	defer r.publishMu.Unlock()
+	v := r.upstream.view()
+	stale := time.Since(v.at) > maxViewAge
+	if stale {
+		r.fullNode.Leaders.Record("", core.Term(v.Term), v.at)
+	} else {
+		r.fullNode.Leaders.Record(v.Leader, core.Term(v.Term), v.at)
+		for _, m := range v.Members {
+			r.fullNode.Leaders.ApplyReport(&m.NodeReport, v.at.Add(-time.Duration(m.ReportAgeMs)*time.Millisecond))
+		}
+	}
+	if _, cutOff := health.FindProblem(r.fullNode.Monitor.Problems(), api.ReasonIsolated); cutOff && !stale {
 		r.fullNode.Monitor.CheckNow()
 	}
 	if r.watchers.Active() {
