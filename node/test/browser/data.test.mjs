@@ -27,7 +27,7 @@ test('the data view', { timeout: 180_000 }, async (t) => {
   page.on('pageerror', (e) => errors.push(e));
 
   const panel = page.locator('#data');
-  const column = (n) => panel.locator(`td:nth-child(${n})`).allTextContents();
+  const column = (n) => panel.locator(n === 1 ? 'td:first-child' : 'td:last-child > span').allTextContents();
   const status = (text) => panel.getByRole('status').filter({ hasText: text }).waitFor();
   const click = (name) => panel.getByRole('button', { name }).click();
   const lookUp = async (text, want) => {
@@ -53,6 +53,8 @@ test('the data view', { timeout: 180_000 }, async (t) => {
     await status('Page 2');
     assert.deepEqual(await column(1), ['"000000000021"']);
     assert.ok(await panel.getByRole('button', { name: 'Next' }).isDisabled());
+    await page.reload();
+    await status('Page 2');
     await click('Previous');
     await status('Page 1');
     assert.equal((await column(1)).length, 20);
@@ -86,6 +88,59 @@ test('the data view', { timeout: 180_000 }, async (t) => {
     await until('the page is full', async () => (await column(1)).length === 20);
     await click('Next');
     await expectLots(1, 22, 24, 23);
+    await page.reload();
+    await expectLots(1, 22, 24, 23);
+    assert.equal(await panel.getByLabel('Index').inputValue(), 'price');
+  });
+
+  await t.test('a focused link keeps its target when a block arrives', async () => {
+    const link = page.locator('#txs a').first();
+    const before = await link.getAttribute('href');
+    await link.focus();
+    await me.send([{ type: 'offer', asset: 'gold', count: 1, price: 8 }]);
+    await page.locator('#txs.paused').waitFor();
+    assert.equal(await link.getAttribute('href'), before);
+    await link.blur();
+    await until('the list resumes', async () => (await link.getAttribute('href')) !== before);
+  });
+
+  await t.test('finds a block by its hash, and lists all its transactions', async () => {
+    const block = await (await fetch(`${node.url}/v1/blocks/1`)).json();
+    const transactions = Array(51).fill(block.transactions[0]);
+    await page.route('**/v1/blocks/1', (route) => route.fulfill({ json: { ...block, transactions } }));
+    await page.goto(`${node.url}/#find/${block.hash}`);
+    await page.getByRole('button', { name: 'More (1 left)' }).click();
+    assert.equal(await page.locator('.contents li').count(), 51);
+    await page.goto(`${node.url}/#find/${'cd'.repeat(32)}`);
+    await page.getByRole('heading', { name: 'Nothing found' }).waitFor();
+    await page.getByRole('link', { name: 'Close' }).click();
+  });
+
+  await t.test('shows any script and emoji, and keeps a value expanded while the entries change', async () => {
+    const family = '👨\u200d👩\u200d👧';
+    const entries = [
+      { key: 'hebrew', value: { a: 'שלום', שם: '12', ת: '34' } },
+      { key: 'joiners', value: [family, 'می\u200cخواهم', 'al\u200dice'] },
+      { key: 'long', value: family.repeat(100) },
+    ];
+    await page.route('**/v1/maps/settings*', (route) => route.fulfill({ json: { entries, height: 1 } }));
+    await panel.getByLabel('Map').selectOption('settings');
+    await until('the entries are shown', async () => (await column(1)).length === 3);
+    const [, joiners, long] = await column(2);
+    assert.equal(joiners, `["${family}", "می\u200cخواهم", "al\\u200dice"]`);
+    assert.match(long, new RegExp(`^"(${family})+…$`));
+    const positions = await panel.locator('tbody tr:first-child bdi').evaluateAll((strings) =>
+      strings.map((s) => s.getBoundingClientRect().left));
+    assert.equal(positions.length, 6);
+    assert.deepEqual(positions, positions.toSorted((a, b) => a - b));
+    await shot('data-scripts');
+
+    await click('Show all');
+    entries.unshift({ key: 'added', value: 1 });
+    await me.send([{ type: 'offer', asset: 'gold', count: 1, price: 9 }]);
+    await until('the new entry is shown', async () => (await column(1)).length === 4);
+    assert.equal(await page.locator(':focus').textContent(), 'Show less');
+    assert.equal(JSON.parse((await column(2))[3]), family.repeat(100));
   });
 
   await t.test('shows keys and values as text', async () => {
@@ -126,7 +181,7 @@ test('the data view', { timeout: 180_000 }, async (t) => {
     await page.locator('#token').fill(token);
     assert.ok(await panel.isHidden());
     await page.keyboard.press('Enter');
-    await status('Page 1');
+    await status('Clear the key');
   });
   assert.deepEqual(errors, []);
 });

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # run.sh                tests the status page of real nodes in Chromium
-# run.sh clients        tests the TypeScript and Python clients and the data view
+# run.sh clients        tests the TypeScript and Python clients, and the page's data view and behaviour in outages
 # run.sh payments       tests exactly-once payments under faults (needs user namespaces)
 # run.sh picture        writes node/docs/failover.png
 #

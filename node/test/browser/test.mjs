@@ -300,6 +300,7 @@ async function main() {
       });
       assert.match(await text(page, 'found-body'), new RegExp(`Supply1000000.*${cluster.key.publicKey}999945`, 's'));
       assert.match(await search(page, receipt.hash.slice(0, 40), 'Search'), new RegExp(`transaction${receipt.hash}`));
+      await search(page, receipt.block_hash, `Block ${receipt.height}`);
       assert.match(await search(page, 'no-such-asset', 'Nothing found'), /No asset, key or hash has this prefix/);
       await closeFound(page);
     });
@@ -322,6 +323,9 @@ async function main() {
           .filter((n) => n.getBoundingClientRect().right > innerWidth + 0.5 && !n.closest('.skip, .unseen, .track, .over, .list, .cut, pre'))
           .map((n) => n.id || n.className || n.tagName));
         assert.deepEqual(wide, []);
+        const cut = await page.locator('#changes td, #rejected td, .member dd, .figures dd, #blocks td:nth-child(2)')
+          .evaluateAll((cells) => cells.filter((c) => c.scrollWidth > c.clientWidth).map((c) => c.textContent));
+        assert.deepEqual(cut, [], 'text is cut off');
         assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page scrolls horizontally');
         await checkAccessibility(page, `phone, ${colorScheme}`);
         await shot(page, `phone-${colorScheme}`);

@@ -9,14 +9,17 @@
 //
 // The page uses only the API of the node that serves it: GET /v1/events?cluster=1 for live updates, GET /v1/leaders
 // and GET /v1/recent for the initial data, /v1/maps for the data view, and /v1/blocks, /v1/transactions and
-// /v1/accounts for searches. If the connection is lost, the page says so, keeps reconnecting, and links to the other
-// nodes' pages.
+// /v1/accounts for searches.
+//
+// The verdict and the title are valid only while cluster events arrive. After four seconds without such an event, they
+// become UNKNOWN, and the page keeps reconnecting and links to the other nodes' pages. If the node no longer has the
+// page's latest block when it is back, the page reloads itself, because the chain may have been replaced.
 //
 // # Security
 //
 // Strings from the chain are untrusted, so the page inserts them only as text ([textContent]). The response headers
 // forbid inline scripts and styles, creating HTML from strings (Trusted Types), framing, and connections to other
-// servers. The page is read-only and has no login.
+// servers. The page is read-only. If the node requires a token, the page asks for it, and keeps it in sessionStorage.
 //
 // # Caching
 //

@@ -1,5 +1,5 @@
 // Renders this node's OpenAPI document: its paths, the application's messages and events, and all types.
-import { byId, el, getJSON, put } from './dom.js';
+import { byId, el, put, request } from './dom.js';
 
 const nameOf = (schema) => schema.$ref.split('/').pop();
 
@@ -105,8 +105,15 @@ function openLinked() {
   linked?.scrollIntoView();
 }
 
+// load fetches the document, and offers that copy for download, because a link to the node cannot send the token.
+async function load() {
+  const file = await (await request('/v1/openapi.json', 'application/json')).blob();
+  Object.assign(byId('source'), { href: URL.createObjectURL(file), download: 'openapi.json' });
+  return JSON.parse(await file.text());
+}
+
 addEventListener('hashchange', openLinked);
-getJSON('/v1/openapi.json')
+load()
   .then(show)
   .then(openLinked)
   .catch((e) => byId('api').append(el('p', { class: 'ill' }, `Failed to load the OpenAPI document: ${e.message}`)));

@@ -1,5 +1,5 @@
 // Renders the latest blocks and transactions, and the transaction rate.
-import { byId, clean, clock, date, getJSON, number, parseExact, put, short, table } from './dom.js';
+import { byId, clock, date, getJSON, number, parseExact, put, short, table, truncate } from './dom.js';
 
 const rows = 8;
 const blockRows = 12;
@@ -7,11 +7,11 @@ const rejectedRows = 3;
 const summaryChars = 300;
 const fetchEvery = 600; // minimum ms between requests for /v1/recent, however fast blocks arrive
 
-const showBlock = table(byId('blocks'), blockRows, [
-  { link: true }, { title: true }, { title: true, class: 'num' }, { title: true }, { class: 'num wide' }, { title: true, class: 'wide mono' },
+const showBlocks = table(byId('blocks'), blockRows, [
+  { link: true }, {}, { class: 'num' }, {}, { class: 'num wide' }, { class: 'wide mono' },
 ]);
-const showTx = table(byId('txs'), rows, [{ link: true, class: 'mono' }, { title: true }, { class: 'num' }]);
-const showRejected = table(byId('rejected'), rejectedRows, [{ title: true, class: 'mono' }, { title: true }]);
+const showTxs = table(byId('txs'), rows, [{ link: true, class: 'mono' }, {}, { class: 'num' }]);
+const showRejected = table(byId('rejected'), rejectedRows, [{ class: 'mono' }, {}]);
 
 let blocks = []; // newest first
 let rejected = [];
@@ -72,30 +72,22 @@ export function summary(payload, scheduled = []) {
   }
   if (!Array.isArray(messages) || messages.length === 0) return payload;
   const text = messages.map((m) => describeMessage(m ?? {}, scheduled)).join('; ');
-  const shown = text.length > summaryChars ? `${text.slice(0, summaryChars)}…` : text;
+  const shown = truncate(text, summaryChars);
   return messages.length > 1 ? `${messages.length} messages: ${shown}` : shown;
 }
 
 function draw() {
   drawing = false;
-  for (let i = 0; i < blockRows; i++) {
-    const b = blocks[i];
-    showBlock(i, b && [
-      { text: number(b.height), href: `#block/${b.height}` }, { text: clock(b.time), title: date(b.time) }, countTransactions(b),
-      { text: b.proposer, title: b.proposer }, number(b.term), { text: short(b.hash), title: b.hash },
-    ]);
-  }
+  showBlocks(blocks.map((b) => [
+    { text: number(b.height), href: `#block/${b.height}` }, { text: clock(b.time), title: date(b.time) },
+    countTransactions(b), b.proposer, number(b.term), { text: short(b.hash), title: b.hash },
+  ]));
 }
 
 function drawSoon() {
   if (drawing) return;
   drawing = true;
   requestAnimationFrame(draw);
-}
-
-// forgetBlocks is called for each new connection, because a recovery may have replaced the blocks in the meantime.
-export function forgetBlocks() {
-  blocks = [];
 }
 
 // addBlock handles a block event.
@@ -124,8 +116,9 @@ export async function refresh() {
       blocks = recent.blocks;
       drawSoon();
     }
-    recent.transactions.forEach((tx, i) => showTx(i, [
-      { text: short(tx.hash), href: `#tx/${tx.hash}`, title: tx.hash }, { text: summary(tx.payload, recent.scheduled), title: tx.payload }, number(tx.height),
+    showTxs(recent.transactions.map((tx) => [
+      { text: short(tx.hash), href: `#tx/${tx.hash}`, title: tx.hash },
+      { text: summary(tx.payload, recent.scheduled), title: tx.payload }, number(tx.height),
     ]));
     timer = 0;
     if (blocks[0]?.height > recent.height) refreshSoon();
@@ -137,17 +130,9 @@ export async function refresh() {
 // addRejected handles a tx_failed event.
 export function addRejected(e) {
   rejected = [e, ...rejected].slice(0, rejectedRows);
-  drawRejected();
+  showRejected(rejected.map(({ hash, code, message }) => [hash, `${code}: ${message}`]));
 }
-
-function drawRejected() {
-  for (let i = 0; i < rejectedRows; i++) {
-    const e = rejected[i];
-    showRejected(i, e ? [{ text: short(e.hash), title: e.hash }, { text: `${e.code}: ${e.message}`, title: clean(e.message) }]
-      : i === 0 ? ['none', ''] : undefined);
-  }
-}
-drawRejected();
+showRejected([['none']]);
 
 // ---- transactions per second in the last minute
 

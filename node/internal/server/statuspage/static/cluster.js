@@ -1,4 +1,4 @@
-// Renders the leader, its lease, and the state of every member.
+// Renders the chain's position, the leader's lease, and the state of every member.
 import { byId, el, length, number, put, putMessage, short, size } from './dom.js';
 
 const still = matchMedia('(prefers-reduced-motion: reduce)');
@@ -55,6 +55,10 @@ const labels = {
   height: 'Height', lag: 'Behind', term: 'Term', rtt: 'Ping', addr: 'Address', version: 'Version', disk: 'Free disk',
 };
 const cards = new Map();
+const reportTTLMs = 5000;
+
+// isResponding matches health.IsResponding, so that the page's counts agree with the verdict.
+export const isResponding = (m) => m.alive && !m.unreachable && m.report_age_ms >= 0 && m.report_age_ms <= reportTTLMs;
 
 function card(id) {
   const parts = Object.fromEntries(Object.keys(labels).map((key) => [key, el('dd', { class: key })]));
@@ -72,35 +76,35 @@ function showMember(m, cluster) {
   if (!c) cards.set(m.id, (c = card(m.id)));
   const known = m.report_age_ms >= 0;
   const leads = m.id === cluster.leader;
-  const stale = known && (!m.alive || m.report_age_ms > 3000);
-  const kind = !m.alive ? 'dead' : leads ? 'leader' : m.syncing ? 'syncing' : m.voter ? 'voter' : 'learner';
+  const responding = isResponding(m);
+  const kind = !responding ? 'dead' : leads ? 'leader' : m.syncing ? 'syncing' : m.voter ? 'voter' : 'learner';
   if (c.node.dataset.kind !== kind) c.node.dataset.kind = kind;
-  c.addr.title = put(c.addr, m.addr).textContent;
-  c.version.title = put(c.version, m.version || '–').textContent;
+  put(c.addr, m.addr);
+  put(c.version, m.version || '–');
   const has = (reason) => Boolean(m.problems?.some((p) => p.reason === reason));
   put(c.disk, m.free_bytes || has('disk_full') ? size(m.free_bytes ?? 0) : '–');
   c.disk.classList.toggle('warn', has('disk_low'));
   c.disk.classList.toggle('ill', has('disk_full'));
   let state = leads ? words.leader : words[m.state] ?? m.state;
-  if (!m.alive) state = 'unreachable';
+  if (!responding) state = 'unreachable';
   else if (m.syncing) state = 'syncing';
   else if (leads) state = words.leader;
   else if (m.state === 'leader') state = 'taking over';
   else if (!m.voter && m.held) state = 'left';
   put(c.state, state);
   put(c.height, known ? number(m.height) : '–');
-  put(c.lag, known && m.alive && cluster.leader ? (m.lag > 0 ? `${number(m.lag)} blocks` : 'caught up') : '–');
+  put(c.lag, responding && cluster.leader ? (m.lag > 0 ? `${number(m.lag)} blocks` : 'caught up') : '–');
   put(c.term, known ? number(m.term) : '–');
   put(c.rtt, m.id === cluster.node ? 'self' : m.rtt_us > 0 && m.alive ? length(m.rtt_us / 1000).replace('<1 ms', `${(m.rtt_us / 1000).toFixed(1)} ms`) : '–');
   const total = m.height + m.lag;
   const done = known && total > 0 ? m.height / total : 0;
   if (Math.abs(c.progress.value - done) > 0.0005 || c.progress.value === 0) c.progress.value = done;
   putMessage(c.health, !known ? 'No report since this node started'
-    : stale ? `Last report ${length(m.report_age_ms)} ago`
+    : !responding ? `Last report ${length(m.report_age_ms)} ago`
     : m.health !== 'ok' ? m.health
     : !m.ready ? (m.syncing ? `${number(Math.floor(done * 1000) / 10)} % of the blocks` : 'Not ready')
     : `Up for ${length(m.uptime_ms)}`);
-  c.health.classList.toggle('ill', known && (stale || m.health !== 'ok' || !m.ready));
+  c.health.classList.toggle('ill', known && (!responding || m.health !== 'ok' || !m.ready));
   return c.node;
 }
 
@@ -108,39 +112,17 @@ function same(list, nodes) {
   return list.children.length === nodes.length && nodes.every((n, i) => list.children[i] === n);
 }
 
-function showVerdict({ level, text, next, notes }) {
-  if (byId('verdict').dataset.level !== level) byId('verdict').dataset.level = level;
-  putMessage(byId('verdict-text'), text);
-  putMessage(byId('verdict-next'), next ? `Next: ${next}` : '');
-  const list = byId('verdict-notes');
-  const lines = notes ?? [];
-  while (list.children.length > lines.length) list.lastChild.remove();
-  lines.forEach((line, i) => putMessage(list.children[i] ?? list.appendChild(el('li')), line));
-}
-
 // showCluster updates the page from a cluster event.
 export function showCluster(c) {
   const leader = c.members.find((m) => m.id === c.leader);
-  showVerdict(c.verdict);
   put(byId('chain'), `${c.chain_id} · ${c.chain_version}`);
   put(byId('node'), c.node);
   put(byId('server'), c.node);
-  put(byId('leader'), c.leader || 'Nobody');
   byId('main').dataset.led = String(Boolean(c.leader));
   put(byId('term'), number(c.term));
   put(byId('height'), number(c.height));
   put(byId('tip'), short(c.tip_hash));
   byId('tip').title = c.tip_hash;
-  const voters = c.members.filter((m) => m.voter);
-  const up = voters.filter((m) => m.alive).length;
-  // A machine that was demoted for being down still counts as missing. A machine that left on request does not.
-  const machines = c.members.filter((m) => !m.held);
-  const running = machines.filter((m) => m.alive).length;
-  put(byId('quorum'), `${running} of ${machines.length}`);
-  put(byId('quorum-note'), machines.length === voters.length ? `${c.quorum} needed`
-    : `${up} of ${voters.length} voters, ${c.quorum} needed`);
-  byId('quorum').classList.toggle('ill', up < c.quorum);
-  byId('quorum').classList.toggle('warn', up >= c.quorum && running < machines.length);
 
   // The leader's report is report_age_ms old, so subtract that from the lease.
   const left = leader ? Math.max(0, leader.lease_ms - Math.max(0, leader.report_age_ms)) : 0;
@@ -154,5 +136,4 @@ export function showCluster(c) {
   if (c.removed?.length) admissions.push(`Removed: ${c.removed.join(', ')}.`);
   byId('admissions').hidden = admissions.length === 0;
   put(byId('admissions'), admissions.join(' '));
-  document.title = c.leader ? `${c.leader} leads · ${c.chain_id} · baton` : `no leader · ${c.chain_id} · baton`;
 }

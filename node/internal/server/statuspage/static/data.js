@@ -1,16 +1,17 @@
 // Renders the data view, which pages through the application's maps, filters them and looks up keys. It reads the
 // node's own state, so that it also works without a leader.
-import { byId, el, getJSON, number, put, request } from './dom.js';
+import { byId, el, getJSON, number, put, request, truncate } from './dom.js';
 
 const pageSize = 20;
 const previewChars = 500; // a longer value is shown in full only on request
 const refreshMs = 1000; // pause between reloads, however fast blocks arrive
 
 // What the visitor has selected. cursors contains the cursor of each page after the first, up to the current page.
-// filter contains the parameters that select a part of the map.
-let view = { map: '', key: '', filter: {}, cursors: [] };
+// filter contains the parameters that select a part of the map. sessionStorage keeps the selection across reloads.
+let view = JSON.parse(sessionStorage.getItem('data-view')) ?? { map: '', key: '', filter: {}, cursors: [] };
 let next = ''; // cursor of the following page
-let shown = ''; // identifies the rows in the table
+let rows = new Map(); // the rows in the table, by map and key
+let scrolled = false;
 let loads = 0;
 let refreshing = false;
 let outdated = false;
@@ -59,9 +60,16 @@ function describeKey(key) {
   return fields.length === 1 ? fields[0] : `[${fields.join(', ')}]`;
 }
 
+function restoreForms() {
+  byId('data-key').value = view.key;
+  for (const name of ['index', 'prefix', 'from', 'to']) byId(`data-${name}`).value = view.filter[name] ?? '';
+  byId('data-reverse').checked = Boolean(view.filter.reverse);
+}
+
 // showMaps updates the list of maps, which an upgrade can change, and returns the selected map.
 function showMaps(maps) {
   const select = byId('data-map');
+  const first = select.options.length === 0;
   const names = (list) => list.map((item) => item.name);
   setOptions(select, names(maps));
   const map = maps.find((m) => m.name === view.map) ?? maps.find((m) => m.key.length > 0) ?? maps[0];
@@ -75,6 +83,7 @@ function showMaps(maps) {
   if (select.value !== map.name) select.value = map.name;
   const indexes = map.indexes ?? [];
   setOptions(byId('data-index'), ['', ...names(indexes)]);
+  if (first) restoreForms();
   byId('data-key').placeholder = describeKey(map.key);
   byId('data-prefix').placeholder = describeKey((indexes.find((i) => i.name === view.filter.index) ?? map).key);
   return map;
@@ -83,21 +92,45 @@ function showMaps(maps) {
 // spaced adds a space after each comma between JSON values, so that lines wrap there instead of within a number.
 const spaced = (json) => json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|,/g, (token) => (token === ',' ? ', ' : token));
 
-function row(entry) {
-  const [key, value] = [entry.key, entry.value].map(spaced);
-  const cell = el('td', {}, view.key ? value : value.slice(0, previewChars));
-  if (!view.key && value.length > previewChars) {
-    const button = el('button', { type: 'button' }, 'Show all');
-    button.addEventListener('click', () => put(cell, value));
-    cell.append('… ', button);
+// newRow returns a table row, and a function that sets its value. A row lasts for as long as its key is listed, so an
+// update keeps the focus, the selected text and an expanded value.
+function newRow(key) {
+  const text = el('span');
+  const button = el('button', { type: 'button' });
+  let value = '';
+  let expanded = false;
+  function update(latest) {
+    value = latest;
+    button.hidden = Boolean(view.key) || value.length <= previewChars;
+    put(text, expanded || button.hidden ? value : truncate(value, previewChars));
+    put(button, button.hidden ? '' : expanded ? 'Show less' : 'Show all');
   }
-  return el('tr', {}, el('td', {}, key), cell);
+  button.addEventListener('click', () => {
+    expanded = !expanded;
+    update(value);
+  });
+  return { node: el('tr', {}, el('td', {}, spaced(key)), el('td', {}, text, button)), update };
+}
+
+function showEntries(entries) {
+  const old = rows;
+  rows = new Map(entries.map(({ key, value }) => {
+    const id = `${view.map} ${key}`;
+    const row = old.get(id) ?? newRow(key);
+    row.update(spaced(value));
+    return [id, row];
+  }));
+  for (const [id, row] of old) if (!rows.has(id)) row.node.remove();
+  const body = byId('data-entries');
+  const focused = body.contains(document.activeElement) ? document.activeElement : null;
+  [...rows.values()].forEach(({ node }, i) => {
+    if (body.rows[i] !== node) body.insertBefore(node, body.rows[i] ?? null);
+  });
+  focused?.focus({ preventScroll: true }); // a row loses the focus when it moves within an index
 }
 
 function show({ entries = [], next: cursor = '', height, status, failed = false }, map) {
-  const rows = JSON.stringify([view.key, entries]);
-  if (rows !== shown) byId('data-entries').replaceChildren(...entries.map(row)); // otherwise keep any selected text
-  shown = rows;
+  showEntries(entries);
   next = cursor;
   byId('data-table').hidden = entries.length === 0;
   // Unlike disabled, aria-disabled lets a button keep the keyboard focus.
@@ -109,7 +142,6 @@ function show({ entries = [], next: cursor = '', height, status, failed = false 
 
 async function load() {
   const mine = ++loads;
-  const first = shown === '';
   try {
     const { maps } = await getJSON('/v1/maps?consistency=local');
     const map = mine === loads && showMaps(maps);
@@ -117,7 +149,8 @@ async function load() {
     const result = await read(view);
     if (mine !== loads) return; // a newer load has started
     show(result, map);
-    if (first && location.hash === '#data') byId('data').scrollIntoView(); // the panel was hidden when the page opened
+    if (!scrolled && location.hash === '#data') byId('data').scrollIntoView(); // it was hidden when the page opened
+    scrolled = true;
   } catch (e) {
     if (mine === loads) show({ status: e.status ? e.message : 'No response from the node.', failed: true });
     if (e.status === 429 || e.status === 503) refresh();
@@ -139,6 +172,7 @@ export async function refresh() {
 
 function navigate(change) {
   view = { ...view, key: '', cursors: [], ...change };
+  sessionStorage.setItem('data-view', JSON.stringify(view));
   next = '';
   byId('data-key').value = view.key;
   load();

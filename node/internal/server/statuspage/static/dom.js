@@ -2,19 +2,43 @@
 
 export const byId = (id) => document.getElementById(id);
 
+const invisible =
+  /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u00ad\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]/;
+// Joiners are part of ordinary spelling in emoji, and in the Arabic and Indic scripts (U+0600 to U+0DFF).
+const strayJoiner = /(?<![\p{Extended_Pictographic}\p{Emoji_Modifier}\ufe0f\u0600-\u0dff])[\u200c\u200d]/u;
+const escaped = new RegExp(`${invisible.source}|${strayJoiner.source}`, 'gu');
+
 // clean replaces invisible characters, and characters that change the direction of text, with \u escapes.
-export function clean(value) {
-  return String(value ?? '').replace(
-    /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]/g,
-    (c) => '\\u' + c.charCodeAt(0).toString(16).padStart(4, '0'),
-  );
+function clean(value) {
+  return String(value ?? '').replace(escaped, (c) => '\\u' + c.charCodeAt(0).toString(16).padStart(4, '0'));
 }
+
+const rightToLeft = /[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\u{10800}-\u{10fff}\u{1e800}-\u{1efff}]/u;
+const quotedString = /"[^"\\]*(?:\\.[^"\\]*)*"?/; // the closing quote is missing in a truncated string
+const rightToLeftPhrase = `${rightToLeft.source}(?:[ \\u200c\\u200d]*${rightToLeft.source})*`;
+const isolated = new RegExp(`(${quotedString.source}|${rightToLeftPhrase})`, 'u');
+
+// isolate returns text in a form for insertion. Right-to-left text would reorder the punctuation and numbers near it,
+// and pair JSON keys with the wrong values, so each string and each right-to-left phrase gets its own bdi element.
+function isolate(text) {
+  if (!rightToLeft.test(text)) return text;
+  const bdi = (part) => Object.assign(document.createElement('bdi'), { textContent: part });
+  const fragment = new DocumentFragment();
+  text.split(isolated).forEach((part, i) => fragment.append(i % 2 ? bdi(part) : part));
+  return fragment;
+}
+
+const graphemes = new Intl.Segmenter();
+
+// truncate shortens text to about max UTF-16 code units, without splitting a character or an emoji sequence.
+export const truncate = (text, max) =>
+  (text.length > max ? `${text.slice(0, graphemes.segment(text).containing(max).index)}…` : text);
 
 // put sets the text of a node only if it differs, so that browsers do not redraw it and screen readers do not repeat
 // it.
 export function put(node, value) {
   const text = clean(value);
-  if (node.textContent !== text) node.textContent = text;
+  if (node.textContent !== text) node.replaceChildren(isolate(text));
   return node;
 }
 
@@ -32,7 +56,7 @@ export function el(tag, attributes = {}, ...children) {
     if (value !== undefined && value !== false) node.setAttribute(name, clean(value));
   }
   for (const child of children) {
-    node.append(child instanceof Node ? child : document.createTextNode(clean(child)));
+    node.append(child instanceof Node ? child : isolate(clean(child)));
   }
   return node;
 }
@@ -45,38 +69,38 @@ export function facts(pairs) {
     el('div', {}, el('dt', {}, name), el('dd', {}, value))));
 }
 
-// table adds a fixed number of rows to a table body. Updates change only the text of the rows, so the layout does not
-// move.
-export function table(body, rows, columns) {
-  const cells = [];
-  for (let i = 0; i < rows; i++) {
-    const row = el('tr');
-    cells.push(columns.map((column) => {
-      const cell = el('td', { class: column.class });
-      const inner = column.link ? el('a') : el('span');
-      if (column.title) inner.className = 'cut';
-      cell.append(inner);
-      row.append(cell);
-      put(inner, '\u00a0');
-      return inner;
-    }));
-    body.append(row);
-  }
-  // show sets the text of one row. Each value is a string or {text, href, title}.
-  return function show(i, values) {
-    cells[i].forEach((inner, k) => {
-      const value = values?.[k];
-      const { text, href, title } = value !== null && typeof value === 'object' ? value : { text: value };
-      put(inner, text === undefined || text === '' ? '\u00a0' : text);
-      if (inner.tagName === 'A') {
-        if (href) inner.setAttribute('href', href);
-        else inner.removeAttribute('href');
-      }
-      if (title) inner.title = clean(title);
-      else inner.removeAttribute('title');
+// table adds a fixed number of rows to a table body, and returns a function that fills them from a list of rows. Each
+// value in a row is a string or {text, href, title}. Updates change only the text, so the layout does not move. They are
+// held back while a link in the table has the focus, because that link would otherwise change its target.
+export function table(body, rowCount, columns) {
+  const cells = Array.from({ length: rowCount }, () => {
+    const row = body.appendChild(el('tr'));
+    return columns.map((column) =>
+      row.appendChild(el('td', { class: column.class })).appendChild(el(column.link ? 'a' : 'span')));
+  });
+  let rows = [];
+  function draw() {
+    if (body.classList.toggle('paused', body.contains(document.activeElement))) return;
+    cells.forEach((row, i) => {
+      row.forEach((inner, k) => fillCell(inner, rows[i]?.[k]));
+      body.rows[i].classList.toggle('empty', !rows[i]);
     });
-    cells[i][0].closest('tr').classList.toggle('empty', !values);
+  }
+  body.addEventListener('focusout', () => setTimeout(draw)); // by then, the next element has the focus
+  draw();
+  return (latest) => {
+    rows = latest;
+    draw();
   };
+}
+
+function fillCell(inner, value) {
+  const { text, href, title } = value !== null && typeof value === 'object' ? value : { text: value };
+  put(inner, text === undefined || text === '' ? '\u00a0' : text);
+  for (const [name, attribute] of Object.entries({ href, title })) {
+    if (attribute) inner.setAttribute(name, clean(attribute));
+    else inner.removeAttribute(name);
+  }
 }
 
 const grouped = new Intl.NumberFormat('en', { useGrouping: true, maximumFractionDigits: 1 });
@@ -124,9 +148,11 @@ export const date = (ms) => {
   return Number.isNaN(t.getTime()) ? '–' : `${t.toISOString().slice(0, 10)} ${t.toISOString().slice(11, 23)} UTC`;
 };
 
+const requestTimeoutMs = 30_000; // a frozen node accepts connections, but never responds
+
 // request sends a GET with the token that the visitor has entered in this tab. If the node refuses the token, the page
 // asks for another one.
-export async function request(path, accept, signal) {
+export async function request(path, accept, signal = AbortSignal.timeout(requestTimeoutMs)) {
   const token = sessionStorage.getItem('token');
   const headers = { Accept: accept, ...(token && { Authorization: `Bearer ${token}` }) };
   // Use a relative URL, because a proxy may serve the node under a path prefix.

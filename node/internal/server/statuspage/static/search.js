@@ -3,7 +3,8 @@ import { summary } from './chain.js';
 import { byId, date, el, facts, getJSON, link, number, parseExact, put, request, short } from './dom.js';
 import { assetLink, available, showAsset, showHistory, showMatches } from './history.js';
 
-const most = 50; // maximum number of transactions listed for a block
+const pageSize = 50; // number of a block's transactions that are listed at a time
+const recentBlocks = 50; // the limit of /v1/recent
 let searches = 0;
 let hasLeader = true;
 
@@ -53,9 +54,18 @@ async function showBlock(height) {
   near.append(link(`block/${b.height + 1}`, 'next →'));
   const timers = b.transactions.filter(runsTimer).length;
   const scheduled = timers > 0 ? await recentScheduled() : [];
-  const list = el('ol', { class: 'contents', start: 0 }, ...b.transactions.slice(0, most).map((tx) =>
-    el('li', {}, link(`tx/${tx.hash}`, short(tx.hash)), ' ', el('bdi', {}, summary(tx.payload, scheduled)))));
-  const rest = b.transactions.length - most;
+  const list = el('ol', { class: 'contents', start: 0 });
+  const more = el('button', { type: 'button', class: 'more' });
+  const addPage = () => {
+    const items = b.transactions.slice(list.children.length, list.children.length + pageSize).map((tx) =>
+      el('li', {}, link(`tx/${tx.hash}`, short(tx.hash)), ' ', el('span', {}, summary(tx.payload, scheduled))));
+    list.append(...items);
+    const rest = b.transactions.length - list.children.length;
+    put(more, `More (${number(rest)} left)`).hidden = rest === 0;
+    return items;
+  };
+  more.addEventListener('click', () => addPage()[0].querySelector('a').focus());
+  addPage();
   return [`Block ${number(b.height)}`, near, facts([
     ['Time', date(b.time)], ['Proposer', b.proposer || '–'], ['Term', number(b.term)],
     ['Transactions', number(b.transactions.length - timers)], timers > 0 && ['Scheduled messages', number(timers)],
@@ -63,7 +73,7 @@ async function showBlock(height) {
     ['Parent', b.height > 0 ? link(`block/${b.height - 1}`, b.parent_hash) : mono(b.parent_hash)],
     ['State root', mono(b.state_root)], ['Signature', mono(b.signature || 'genesis is not signed')],
     b.signer && ['Signed by', mono(b.signer)], ['Chain', `${b.chain_id}, version ${b.chain_version}`],
-  ]), list, ...(rest > 0 ? [el('p', { class: 'aside' }, `and ${number(rest)} more`)] : [])];
+  ]), list, more];
 }
 
 // showEvent renders an event. In an application's own event, 64 hex digits may be an account or a transaction.
@@ -102,17 +112,20 @@ async function showTx(hash) {
 const local = '?consistency=local';
 const localNote = 'The cluster has no leader: this is the local state of this node, which may be stale.';
 
-async function showAccount(key) {
-  let account;
-  let note = 'State as of the latest final block at the time of the request.';
+// readAccount resolves to an account, and a note on how current it is.
+async function readAccount(key) {
   try {
-    account = await getJSON(`/v1/accounts/${key}${hasLeader ? '' : local}`);
-    if (!hasLeader) note = localNote;
+    const note = 'State as of the latest final block at the time of the request.';
+    if (hasLeader) return { account: await getJSON(`/v1/accounts/${key}`), note };
   } catch (e) {
     if (e.status !== 503) throw e;
-    account = await getJSON(`/v1/accounts/${key}${local}`);
-    note = localNote;
   }
+  return { account: await getJSON(`/v1/accounts/${key}${local}`), note: localNote };
+}
+
+const showAccount = async (key) => describeAccount(key, await readAccount(key));
+
+async function describeAccount(key, { account, note }) {
   const balances = Object.entries(account.balances).sort(([a], [b]) => (a < b ? -1 : 1));
   const indexed = await available();
   const name = (asset) => el('span', {}, 'Balance, ', indexed ? assetLink(asset) : asset);
@@ -125,24 +138,59 @@ async function showAccount(key) {
   ]), el('p', { class: 'aside' }, note), ...(indexed ? await showHistory(key, note === localNote) : [])];
 }
 
-// find searches for 64 hex digits, first as a transaction and then as an account, because every key is a valid account.
+// findBlock resolves to the height of the block with this hash, or else to a note on where it has looked.
+async function findBlock(hash) {
+  const { blocks } = await getJSON(`/v1/recent?blocks=${recentBlocks}&transactions=0`);
+  const recent = blocks.find((b) => b.hash === hash);
+  if (recent) return { height: recent.height };
+  const index = await available() && await getJSON(`/v1/search${local}&q=${hash}`).catch(() => null);
+  if (index) return { height: index.results.find((r) => r.kind === 'block')?.height, note: 'No block has this hash.' };
+  return { note: `None of the latest ${recentBlocks} blocks has this hash. Older blocks require a running indexer.` };
+}
+
+// find searches for 64 hex digits as a transaction, an account and a block. Every key is a valid account, so only an
+// account that has been used counts as a match.
 async function find(hex) {
-  let note = 'No final transaction has this hash.';
+  let checked = true;
   try {
     return await showTx(hex);
   } catch (e) {
-    if (e.status === 503) note = 'This node cannot currently check whether a transaction has this hash.';
-    else if (e.status !== 404) throw e;
+    if (e.status !== 404 && e.status !== 503) throw e;
+    checked = e.status === 404;
   }
-  const [, ...body] = await showAccount(hex);
-  return ['Account', el('p', { class: 'aside' }, `${note} Interpreted as a public key, it is this account:`), ...body];
+  const aside = (...content) => el('p', { class: 'aside' }, ...content);
+  const note = checked ? 'No final transaction has this hash.'
+    : 'This node cannot currently check whether a transaction has this hash.';
+  const read = await readAccount(hex);
+  if (read.account.nonce > 0 || read.account.keys || Object.keys(read.account.balances).length > 0) {
+    const [title, ...body] = await describeAccount(hex, read);
+    return [title, aside(`${note} Interpreted as a public key, it is this account:`), ...body];
+  }
+  const block = await findBlock(hex);
+  if (block.height !== undefined) return showBlock(block.height);
+  return [
+    checked ? 'Nothing found' : 'Unavailable', aside(note), aside(block.note),
+    aside('Interpreted as a public key, it is an ', link(`account/${hex}`, 'empty account'), '.'),
+  ];
 }
+
+// showRaw shows the response of an endpoint. A plain link to the endpoint could not send the token.
+async function showRaw(name) {
+  const path = name === 'metrics' ? '/metrics' : `/v1/${name}`;
+  const text = await (await request(path, '*/*')).text();
+  return [`GET ${path}`, el('pre', { tabindex: '0', 'aria-label': 'response' }, pretty(text))];
+}
+
+const views = {
+  block: showBlock, tx: showTx, account: showAccount, find, asset: showAsset, search: showMatches, raw: showRaw,
+};
 
 // route shows the result for the current URL fragment.
 export async function route() {
   const found = byId('found');
   const [, kind, what] = /^#(block|tx|account|find)\/(latest|\d{1,19}|[0-9a-f]{64})$/.exec(location.hash) ??
-    /^#(asset|search)\/([\w.%-]{1,192})$/.exec(location.hash) ?? [];
+    /^#(asset|search)\/([\w.%-]{1,192})$/.exec(location.hash) ??
+    /^#(raw)\/(cluster|leaders|status|metrics)$/.exec(location.hash) ?? [];
   const mine = ++searches;
   if (!kind) {
     found.hidden = true;
@@ -151,10 +199,9 @@ export async function route() {
   let title;
   let body;
   try {
-    const show = { block: showBlock, tx: showTx, account: showAccount, find, asset: showAsset, search: showMatches };
-    [title, ...body] = await show[kind](decodeURIComponent(what));
+    [title, ...body] = await views[kind](decodeURIComponent(what));
   } catch (e) {
-    title = e.status === 503 ? 'Unavailable' : 'Nothing found';
+    title = e.status === 400 || e.status === 404 ? 'Nothing found' : 'Unavailable';
     body = [el('p', { class: 'aside' }, e.status ? e.message : 'No response from the node.')];
   }
   if (mine !== searches) return; // a newer search has started

@@ -1,5 +1,5 @@
 // Renders the leader history, as recorded by the node that serves this page.
-import { byId, clock, date, day, el, getJSON, length, number, put, table } from './dom.js';
+import { byId, clock, day, el, getJSON, length, number, put, table } from './dom.js';
 
 const rows = 6;
 const letterPixels = 9; // maximum width of one character in a bar's label
@@ -12,9 +12,7 @@ let fetching = null;
 let again = false;
 let periodChosen = false; // the user selected the period
 
-const show = table(byId('changes'), rows, [
-  { title: true }, { title: true }, { class: 'num' }, { class: 'num' }, { class: 'num' }, { title: true },
-]);
+const show = table(byId('changes'), rows, [{}, {}, { class: 'num' }, { class: 'num' }, { class: 'num' }, {}]);
 
 // refresh fetches the history. Calls made while a request is in flight are merged into one follow-up request.
 export async function refresh() {
@@ -123,8 +121,7 @@ export function render() {
   put(byId('axis-from'), `${length(span)} ago`);
   put(byId('axis-mid'), `${length(span / 2)} ago`);
 
-  const list = changes(all);
-  for (let i = 0; i < rows; i++) show(i, list[i]);
+  show(changes(all));
   const now = all.at(-1);
   put(byId('since'), now ? (now.leader ? `for ${length(now.ms)}` : `nobody for ${length(now.ms)}`) : '–');
   const gap = all.findLast((s, i) => s.leader === '' && i > 0);
@@ -136,8 +133,7 @@ export function render() {
 // changes returns the rows of the table, newest first.
 function changes(all) {
   const row = (s, gap, led) => [
-    { text: `${day(s.from)} ${clock(s.from, true)}`, title: date(s.from) }, s.leader || 'nobody',
-    s.term ? number(s.term) : '–', gap, led, { text: s.reason, title: s.reason },
+    `${day(s.from)} ${clock(s.from, true)}`, s.leader || 'nobody', s.term ? number(s.term) : '–', gap, led, s.reason,
   ];
   const out = data.earlier.slice(-rows).map((s) => row(s, '–', '–')).reverse();
   all.forEach((s, i) => {
