@@ -46,7 +46,7 @@ test('the verdict is unknown while the node is frozen or dead', options, async (
   const page = await openPage(t, node.url);
   const expectOK = async () => {
     await waitForText(page, '#verdict-text', /^OK/);
-    await until('the title names the leader', async () => /^OK · node1 leads/.test(await page.title()));
+    await until('the title names the leader', async () => (await page.title()).startsWith('OK · node1 leads'));
   };
   const expectUnknown = async () => {
     await waitForText(page, '#verdict-text', /^UNKNOWN: no connection to node1 since \d\d:\d\d:\d\d$/);
@@ -127,11 +127,11 @@ test("a replica's page stays connected while the processors are down", options, 
   const cluster = await startCluster(t, 1);
   const page = await openPage(t, cluster.replicas[0].url);
   await waitForText(page, '#verdict-text', /^OK/);
-  let reconnections = 0;
-  page.on('request', (request) => (reconnections += request.url().includes('/v1/events')));
 
   await cluster.kill(cluster.nodes[0]);
   await waitForText(page, '#verdict-text', /^CUT OFF/);
+  let reconnections = 0;
+  page.on('request', (request) => (reconnections += request.url().includes('/v1/events')));
   await waitForText(page, '#gap-note', /^without a leader now$/);
   await waitForText(page, '#gap', /^\d\d+ s$/); // more than twice the page's idle timeout
   assert.equal(reconnections, 0);

@@ -406,6 +406,7 @@ async function main() {
 
     await step('after a lost connection the page links to other nodes and reconnects', async () => {
       expected.push(/net::ERR_(CONNECTION_REFUSED|CONNECTION_RESET|INCOMPLETE_CHUNKED_ENCODING|EMPTY_RESPONSE|ABORTED)/);
+      expected.push(/status of 503.*\/v1\/blocks\//); // the page checks its latest block before the node has a leader
       await cluster.kill(here);
       await waitForText(page, 'link-text', 'Reconnecting');
       assert.match(await text(page, 'lost-text'), new RegExp(`connection to ${here.id} is lost`));

@@ -2,11 +2,11 @@
 
 export const byId = (id) => document.getElementById(id);
 
-const invisible =
-  /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u00ad\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]/;
+const control = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f]/;
+const invisible = /[\u00ad\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]/;
 // Joiners are part of ordinary spelling in emoji, and in the Arabic and Indic scripts (U+0600 to U+0DFF).
 const strayJoiner = /(?<![\p{Extended_Pictographic}\p{Emoji_Modifier}\ufe0f\u0600-\u0dff])[\u200c\u200d]/u;
-const escaped = new RegExp(`${invisible.source}|${strayJoiner.source}`, 'gu');
+const escaped = new RegExp(`${control.source}|${invisible.source}|${strayJoiner.source}`, 'gu');
 
 // clean replaces invisible characters, and characters that change the direction of text, with \u escapes.
 function clean(value) {
@@ -70,8 +70,8 @@ export function facts(pairs) {
 }
 
 // table adds a fixed number of rows to a table body, and returns a function that fills them from a list of rows. Each
-// value in a row is a string or {text, href, title}. Updates change only the text, so the layout does not move. They are
-// held back while a link in the table has the focus, because that link would otherwise change its target.
+// value in a row is a string or {text, href, title}. Updates change only the text, so the layout does not move. They
+// are held back while a link in the table has the focus, because that link would otherwise change its target.
 export function table(body, rowCount, columns) {
   const cells = Array.from({ length: rowCount }, () => {
     const row = body.appendChild(el('tr'));

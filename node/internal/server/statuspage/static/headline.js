@@ -30,6 +30,7 @@ export function show(state, retryAt) {
   put(byId('link-text'), linkTexts[state]);
   put(byId('leader'), current ? current.leader || 'Nobody' : 'Unknown');
   put(byId('seen-at'), !current && last ? ` at ${clock(lastAt)}` : '');
+  if (!current) for (const id of ['gap', 'gap-note']) put(byId(id), '–'); // timeline.js draws them only while live
   showVerdict(verdict);
   showMachines(current);
   showBanner(retryAt);

@@ -9,22 +9,23 @@ import * as search from './search.js';
 import { Stream } from './stream.js';
 import * as timeline from './timeline.js';
 
+const recheckMs = 2000;
 let last = null; // the latest cluster event
 
 // reloadIfReplaced reloads the page unless the node still has the latest block from before the connection was lost.
 // A restart of `baton dev`, a restore or a recovery may have replaced the chain, which outdates every panel.
-async function reloadIfReplaced(before, now) {
-  let hash = now.height === before.height ? now.tip_hash : '';
-  if (now.height > before.height) {
-    hash = await getJSON(`/v1/blocks/${before.height}`).then((b) => b.hash, (e) => (e.status ? '' : null));
+async function reloadIfReplaced({ height, tip_hash }) {
+  try {
+    if ((await getJSON(`/v1/blocks/${height}`)).hash !== tip_hash) location.reload();
+  } catch (e) {
+    if (e.status === 404) location.reload();
+    else if (e.status !== 401 && e.status !== 403) setTimeout(reloadIfReplaced, recheckMs, { height, tip_hash });
   }
-  if (hash === null) setTimeout(reloadIfReplaced, 1000, before, now); // a reload would end on the browser's error page
-  else if (hash !== before.tip_hash) location.reload();
 }
 
 const stream = new Stream({
   open(c) {
-    if (last) reloadIfReplaced(last, c);
+    if (last && last.tip_hash !== c.tip_hash) reloadIfReplaced(last);
     byId('token')?.form.remove();
     chain.refresh();
     data.refresh();

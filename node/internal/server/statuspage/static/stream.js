@@ -15,8 +15,8 @@ export class Stream {
   #hide = 0;
 
   // handlers.events contains a function for each event type of interest. handlers.open(cluster) runs before the first
-  // cluster event of each connection is dispatched. handlers.close(state, retryAt) runs whenever a connection ends, with
-  // the state 'lost', 'paused' or 'denied'. Only a lost connection has a retryAt, in terms of performance.now().
+  // cluster event of each connection is dispatched. handlers.close(state, retryAt) runs whenever a connection ends,
+  // with the state 'lost', 'paused' or 'denied'. Only a lost connection has a retryAt, in terms of performance.now().
   constructor(handlers) {
     this.#handlers = handlers;
     addEventListener('online', () => this.#source || this.connect());
