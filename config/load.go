@@ -374,8 +374,13 @@ func (s Section) MarshalJSON() ([]byte, error) {
 	return s, nil
 }
 
-// UnmarshalJSON copies a JSON object.
-func (s *Section) UnmarshalJSON(text []byte) error { return s.UnmarshalText(text) }
+// UnmarshalJSON copies a JSON object, and ignores null.
+func (s *Section) UnmarshalJSON(text []byte) error {
+	if string(text) == "null" {
+		return nil
+	}
+	return s.UnmarshalText(text)
+}
 
 // UnmarshalText reads a JSON object, for example from an environment variable.
 func (s *Section) UnmarshalText(text []byte) error {

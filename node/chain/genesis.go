@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -151,6 +152,10 @@ func (g Genesis) MarshalJSON() ([]byte, error) {
 // that belong to a module that is not in modules. Errors match [ErrBadGenesis].
 func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 	v, err := jsonscan.Scan(data, jsonscan.Limits{Depth: 1 + appdef.MaxPayloadDepth, Values: 1 << 24})
+	if syntax, ok := errors.AsType[*jsonscan.SyntaxError](err); ok {
+		line := 1 + bytes.Count(data[:min(syntax.Offset, len(data))], []byte("\n"))
+		return nil, fmt.Errorf("%w: line %d: %w: %s", ErrBadGenesis, line, jsonscan.ErrSyntax, syntax.Problem)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadGenesis, err)
 	}
@@ -170,6 +175,9 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 	if f.Has("app") {
 		app, _ := f.take("app", jsonscan.KindObject)
 		g.App = app.AppendCanonical(nil)
+	}
+	if f.err != nil { // the sections below would inherit this error, and be blamed for it
+		return nil, fmt.Errorf("%w: %w", ErrBadGenesis, f.err)
 	}
 	if f.Has("root") {
 		if g.Root, err = ReadSignerSet(f.Object("root")); err != nil {
@@ -286,11 +294,21 @@ func readBalances(v jsonscan.Value) (map[PublicKey]map[string]Amount, error) {
 	return balances, nil
 }
 
-// Validate checks g and returns all problems as one joined error. Each problem matches [ErrBadGenesis].
+// maxGenesisProblems is how many problems [Genesis.Validate] describes. Every account of a large file may have the same
+// problem.
+const maxGenesisProblems = 10
+
+// Validate checks g, and returns an error that matches [ErrBadGenesis]. It describes the first problems, one per line,
+// and counts the rest.
 func (g *Genesis) Validate() error {
-	var problems []error
+	var problems []string
+	omitted := 0
 	report := func(format string, args ...any) {
-		problems = append(problems, fmt.Errorf("%w: %s", ErrBadGenesis, fmt.Sprintf(format, args...)))
+		if len(problems) < maxGenesisProblems {
+			problems = append(problems, fmt.Sprintf(format, args...))
+		} else {
+			omitted++
+		}
 	}
 	for _, f := range []struct{ field, value string }{{"chain_id", g.ChainID}, {"chain_version", g.ChainVersion}} {
 		if !codec.ValidName(f.value) {
@@ -334,7 +352,13 @@ func (g *Genesis) Validate() error {
 		m.Validate(g, report)
 	}
 	g.validateBalances(report)
-	return errors.Join(problems...)
+	if omitted > 0 {
+		problems[len(problems)-1] += fmt.Sprintf(", and %d more problems", omitted)
+	}
+	if len(problems) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", ErrBadGenesis, strings.Join(problems, "\n"))
 }
 
 func (g *Genesis) validateBalances(report func(format string, args ...any)) {

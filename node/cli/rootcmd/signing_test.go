@@ -62,7 +62,7 @@ func TestTxRefusesInputThatItWouldAlter(t *testing.T) {
 		{`tx send --message {"type":"a"}{"type":"b"}`, "want a JSON object"},
 		{`tx send --message {"Type":"a"}`, "want a JSON object"},
 		{`tx send --message {"type":"a","n":1,"n":2}`, "n: duplicate key"},
-		{`tx send --message {"type":"\ud800"}`, "unpaired surrogate"},
+		{`tx send --message {"type":"\ud800"}`, "invalid surrogate pair"},
 		{"tx entry --text M\xfcller", "--text is not valid UTF-8"},
 		{"tx entry --text " + strings.Repeat("x", block.MaxPayloadBytes), "limit is"},
 		{"tx entry --count 010", "want a whole number"},
@@ -129,8 +129,8 @@ func TestTxSignsItsInputExactly(t *testing.T) {
 func TestCosignRefusesAFileThatItWouldAlter(t *testing.T) {
 	s := newOfflineSigner(t)
 	for text, want := range map[string]string{
-		`{"payload":"{\"salt\":\"\ud800\"}"}`: "unpaired surrogate",
-		"{\"payload\":\"\xff\"}":              "not UTF-8",
+		`{"payload":"{\"salt\":\"\ud800\"}"}`: "invalid surrogate pair",
+		"{\"payload\":\"\xff\"}":              "invalid UTF-8",
 		`{"payload":"{}"} {"payload":"{}"}`:   "not JSON",
 		`{"payload":"{} {}"}`:                 "not JSON",
 		`{"payload":"{}","payload":"[]"}`:     "duplicate key",

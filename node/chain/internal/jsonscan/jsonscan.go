@@ -160,8 +160,21 @@ func ScanWithPadding(in []byte, l Limits) (Value, int, error) {
 }
 
 func (s *scanner) errorf(format string, args ...any) error {
-	return fmt.Errorf("%w: byte %d: %s", ErrSyntax, s.pos, fmt.Sprintf(format, args...))
+	return &SyntaxError{Offset: s.pos, Problem: fmt.Sprintf(format, args...)}
 }
+
+// SyntaxError is an [ErrSyntax] at a known position in the input.
+type SyntaxError struct {
+	Offset  int
+	Problem string
+}
+
+func (e *SyntaxError) Error() string {
+	return fmt.Sprintf("%v: byte %d: %s", ErrSyntax, e.Offset, e.Problem)
+}
+
+// Unwrap returns [ErrSyntax].
+func (e *SyntaxError) Unwrap() error { return ErrSyntax }
 
 func (s *scanner) skipSpace() {
 	for s.pos < len(s.in) {

@@ -167,13 +167,20 @@ func CheckStopped(ctx context.Context, dataDir string) error {
 	return nil
 }
 
-// OneLine formats an error as a single line, with semicolons between the parts of a joined error.
+// maxErrorParts is how many parts of a joined error [OneLine] shows.
+const maxErrorParts = 10
+
+// OneLine formats an error as a single line, with semicolons between the parts of a joined error. It cuts off a long
+// list of parts.
 func OneLine(err error) string {
 	var parts []string
 	for line := range strings.Lines(err.Error()) {
 		if line = strings.Join(strings.Fields(line), " "); line != "" {
 			parts = append(parts, line)
 		}
+	}
+	if omitted := len(parts) - maxErrorParts; omitted > 1 {
+		parts = append(parts[:maxErrorParts], fmt.Sprintf("and %d more problems", omitted))
 	}
 	return strings.Join(parts, "; ")
 }
