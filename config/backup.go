@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // Backup is the backup section, which configures `baton backup`.
@@ -65,6 +66,7 @@ func (p Program) LoadBackupKey(path string) (BackupKey, error) {
 }
 
 func decodeBackupKey(data []byte) (key BackupKey, err error) {
+	data = textfile.TrimLines(data)                                                // people paste this file from a safe
 	if identities, err := age.ParseIdentities(bytes.NewReader(data)); err == nil { // err may quote the file
 		key.Identity, _ = identities[0].(*age.X25519Identity)
 	}

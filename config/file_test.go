@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // Every key can be set, and no value is lost when the config is encoded in the short form, which omits defaults.
@@ -145,7 +147,7 @@ func TestService(t *testing.T) {
 	}
 	c := Config{service: s}
 	for _, c.Keys.Passphrase = range []Passphrase{"credential:p", "env:BATON_PHRASE"} {
-		if got, err := c.ReadPassphrase(); got != "two words" {
+		if got, err := c.ReadPassphrase(); textfile.FirstLine([]byte(got)) != "two words" {
 			t.Errorf("%s: %q, %v", c.Keys.Passphrase, got, err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // Index is the index section, which configures an SQL database that indexes the chain. A node with the indexer role
@@ -93,8 +94,8 @@ func (c *Config) readFirstLine(s *secretReader, file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	first, _, _ := strings.Cut(string(data), "\n")
-	if first = strings.TrimSpace(first); first == "" {
+	first := textfile.FirstLine(data)
+	if first == "" {
 		return "", fmt.Errorf("the first line of %s is empty", path)
 	}
 	return first, nil

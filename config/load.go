@@ -127,7 +127,7 @@ func LogsJSON(path string) bool {
 	var file struct{ Log struct{ Format string } }
 	data, _ := ReadFileLimited(path, maxConfigBytes) // without the file, only the environment counts
 	_ = json.Unmarshal(data, &file)
-	return cmp.Or(os.Getenv(EnvName("log.format")), file.Log.Format) == "json"
+	return keyword(cmp.Or(os.Getenv(EnvName("log.format")), file.Log.Format)) == "json"
 }
 
 // decode returns the defaults, overridden by the content of a config file.
@@ -200,6 +200,10 @@ func (c Config) effective(data []byte) (*Config, error) {
 
 // complete applies the defaults that depend on other keys, and validates the result.
 func (c *Config) complete() error {
+	c.Log.Level, c.Log.Format, c.Lead = keyword(c.Log.Level), keyword(c.Log.Format), keyword(c.Lead)
+	for i, origin := range c.API.Origins {
+		c.API.Origins[i] = strings.TrimSuffix(keyword(origin), "/")
+	}
 	for i := range c.Bridges {
 		c.Bridges[i] = c.Bridges[i].WithDefaults()
 	}
@@ -210,6 +214,9 @@ func (c *Config) complete() error {
 	}
 	return err
 }
+
+// keyword returns the canonical form of a value in which neither case nor surrounding white space matters.
+func keyword(text string) string { return strings.ToLower(strings.TrimSpace(text)) }
 
 func decodeOptions(dc *mapstructure.DecoderConfig) {
 	dc.TagName = "json"
@@ -317,14 +324,15 @@ func (p Program) EnvVars(c *Config) []EnvVar {
 
 // setValue parses text into v, using the syntax described at [Config.Set].
 func setValue(v reflect.Value, text string) (err error) {
+	if v.Kind() != reflect.String { // a path may end with a space
+		text = strings.TrimSpace(text)
+	}
 	switch to := v.Addr().Interface().(type) {
 	case encoding.TextUnmarshaler:
 		return to.UnmarshalText([]byte(text))
 	case *int:
-		if *to, err = strconv.Atoi(text); err != nil {
-			return fmt.Errorf("want %s, got %q", strictjson.TypeName(v.Type()), text)
-		}
-		return nil
+		*to, err = parseInt(text)
+		return err
 	case *bool:
 		*to, err = parseBool(text)
 		return err
@@ -345,6 +353,22 @@ func setValue(v reflect.Value, text string) (err error) {
 		return fmt.Errorf("want JSON: %w", err)
 	}
 	return nil
+}
+
+// parseInt parses a decimal integer, which may have a binary unit, as in 10MiB. It refuses MB, which means 10^6 to some
+// people and 2^20 to others.
+func parseInt(text string) (int, error) {
+	digits, shift := text, 0
+	for i, unit := range []string{"KiB", "MiB", "GiB", "TiB"} {
+		if number, ok := strings.CutSuffix(text, unit); ok {
+			digits, shift = strings.TrimSpace(number), 10*(i+1)
+		}
+	}
+	n, err := strconv.Atoi(digits)
+	if err != nil || n<<shift>>shift != n {
+		return 0, fmt.Errorf("want a whole number, or a size such as 10MiB, got %q", text)
+	}
+	return n << shift, nil
 }
 
 // parseBool is like [strconv.ParseBool], but also accepts YAML's words for true and false.

@@ -31,9 +31,13 @@ Use 'baton config get KEY' to print a value, and 'baton config set KEY VALUE' to
 may contain a password or an API key, 'get' prints only its host, so copy such URLs from the file.
 
 Environment variables override the file. For example, 'BATON_API_LISTEN' overrides 'api.listen'. In
-both commands and variables, an array of objects is a single JSON value.
+both commands and variables, an array of objects is a single JSON value, and a number of bytes may have a
+binary unit, as in '10MiB'.
 
-Durations are strings such as '"150ms"', '"24h"' or '"7d"'. Relative paths are resolved against the
+The config file and the files that it names may have Windows line endings. They may also be UTF-8 or
+UTF-16 with a byte-order mark.
+
+Durations are strings such as '"150ms"', '"24h"', '"7d"' or '"1w"'. Relative paths are resolved against the
 directory that contains 'config.json'. An unknown key is an error, and so is a 'BATON_API_…' or 'BATON_KEYS_…'
 variable that does not match any key.
 

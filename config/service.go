@@ -113,8 +113,13 @@ func (s Service) readEnvironment() {
 		name, value, _ := strings.Cut(word, "=")
 		s.env[name] = value
 	}
-	for _, path := range s.settings["EnvironmentFile"] {
-		text, _ := os.ReadFile(strings.TrimPrefix(path, "-")) // ignore errors: often only root can read it
+	var files []string
+	for _, pattern := range s.settings["EnvironmentFile"] {
+		matches, _ := filepath.Glob(strings.TrimPrefix(pattern, "-")) // a malformed pattern matches nothing
+		files = append(files, matches...)
+	}
+	for _, path := range files {
+		text, _ := os.ReadFile(path) // ignore errors: often only root can read it
 		for _, match := range envAssignment.FindAllStringSubmatch(string(text), -1) {
 			name, value := match[1], strings.TrimSpace(strings.ReplaceAll(match[2], "\\\n", ""))
 			if strings.IndexAny(value, `"'`) == 0 {
@@ -189,7 +194,7 @@ func (s Service) credential(name string) ([]byte, error) {
 		missing = err
 	}
 	if path, ok := s.credentialSource("LoadCredential", name); ok {
-		return ReadFileLimited(resolvePath("/etc/credstore", path), maxKeyBytes)
+		return readBytes(resolvePath("/etc/credstore", path), maxKeyBytes)
 	}
 	path, ok := s.credentialSource("LoadCredentialEncrypted", name)
 	if !ok {

@@ -45,7 +45,7 @@ func (c *Config) AddStartedMark(data []byte) (marked []byte, changed bool, err e
 	plain, phrase := data, ""
 	if IsEncrypted(data) {
 		if phrase, err = c.ReadPassphrase(); err == nil {
-			plain, err = DecryptSecret(data, phrase)
+			plain, phrase, err = unlock(data, phrase)
 		}
 		if err != nil {
 			return nil, false, fmt.Errorf("decrypt the processor key: %w", err)
@@ -60,7 +60,7 @@ func (c *Config) AddStartedMark(data []byte) (marked []byte, changed bool, err e
 	}
 	f.Started = true
 	if marked = f.Encode(); IsEncrypted(data) {
-		marked, err = EncryptSecret(marked, phrase)
+		marked, err = encryptSecret(marked, phrase, workFactor)
 	}
 	return marked, true, err
 }

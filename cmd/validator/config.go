@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
@@ -24,6 +23,7 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // config is the configuration file of one machine. Relative paths are resolved against the file's directory.
@@ -100,7 +100,7 @@ const (
 )
 
 func loadConfig(path string) (*config, error) {
-	data, err := os.ReadFile(path)
+	data, err := textfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("config: %w", err)
 	}
@@ -263,7 +263,7 @@ func (c *config) loadNodeKey(dir string) error {
 	if c.NodeKey == "" {
 		return errors.New("node_key is missing: use `baton-validator init` to generate keys and configs")
 	}
-	text, err := os.ReadFile(resolvePath(dir, c.NodeKey))
+	text, err := textfile.Read(resolvePath(dir, c.NodeKey))
 	if err != nil {
 		return fmt.Errorf("node_key: %w", err)
 	}
@@ -317,7 +317,7 @@ func encodeKey(key crypto.PrivKey) ([]byte, error) {
 
 // loadKey reads a priv_validator_key.json. Its errors never contain the key.
 func loadKey(path string) (crypto.PrivKey, error) {
-	data, err := os.ReadFile(path)
+	data, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}

@@ -6,15 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // readGenesis returns the chain ID, initial height and genesis time from a CometBFT or Cosmos SDK genesis file.
 func readGenesis(path string) (string, *signstate.Genesis, error) {
-	data, err := os.ReadFile(path)
+	data, err := textfile.Read(path)
 	if err != nil {
 		return "", nil, err
 	}

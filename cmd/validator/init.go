@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // Names of the files in a machine's config directory. baton-validator.service refers to the same names.
@@ -209,7 +210,7 @@ func (o *initOptions) nodesByMachine() ([][]string, error) {
 // readValidatorKey reads the validator key at path and returns it in the format of priv_validator_key.json. It also
 // accepts a base64-encoded Ed25519 seed, which is how tmkms stores keys.
 func readValidatorKey(path string) ([]byte, error) {
-	data, err := os.ReadFile(path)
+	data, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/cli/terminal"
 	"github.com/baton-ha/baton/node/cli/terminal/logqueue"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
+	"github.com/baton-ha/baton/node/cli/terminal/typedflags"
 )
 
 // version is set by the linker.
@@ -27,6 +28,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	logs := logqueue.New(os.Stderr)
 	root := rootCommand()
+	typedflags.Apply(root)
 	root.SetErr(logs)
 	status := 0
 	if err := root.ExecuteContext(ctx); err != nil {

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 
 	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // stateFormat identifies the format of the file in which a signer records its last signature. All formats have the
@@ -79,7 +79,7 @@ type stateFile struct {
 // wrote the file. If the file includes the signed message, that message must match the HRS, the chain ID and the
 // validator key.
 func readState(path string, c chainConfig) (last signstate.HRS, origin string, err error) {
-	data, err := os.ReadFile(path)
+	data, err := textfile.Read(path)
 	if err != nil {
 		return last, "", err
 	}

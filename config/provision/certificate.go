@@ -90,32 +90,40 @@ func (ca *CA) WriteCertificate(out string, hosts []string) (time.Time, error) {
 }
 
 // CheckCertificate returns the expiry of the certificate in the node directory dir. It returns an error if ca has not
-// issued that certificate for all hosts, or if the certificate is due for renewal.
+// issued that certificate for all hosts, or if the certificate expires soon and a new one would last longer.
 func (ca *CA) CheckCertificate(dir string, hosts []string) (time.Time, error) {
 	path := filepath.Join(dir, tlsCertFile)
 	_, cert, err := readCertificate(path)
 	if err != nil {
 		return time.Time{}, err
 	}
-	opts := x509.VerifyOptions{Roots: x509.NewCertPool(), CurrentTime: time.Now().Add(renewalMargin)}
+	opts := x509.VerifyOptions{Roots: x509.NewCertPool()}
 	opts.Roots.AddCert(ca.cert)
 	for _, opts.DNSName = range hosts {
 		if _, err := cert.Verify(opts); err != nil {
-			return time.Time{}, fmt.Errorf("%s will not be valid in %d days: %w", path, renewalMargin/(24*time.Hour), err)
+			return time.Time{}, fmt.Errorf("%s: %w", path, err)
 		}
+	}
+	if time.Until(cert.NotAfter) < renewalMargin && cert.NotAfter.Before(ca.cert.NotAfter) {
+		return time.Time{}, fmt.Errorf("%s expires on %s: renew it", path, cert.NotAfter.Format(time.DateOnly))
 	}
 	return cert.NotAfter, nil
 }
 
 // issue returns a new certificate for hosts, and its key, both as PEM.
 func (ca *CA) issue(hosts []string) (cert, key []byte, err error) {
-	if time.Until(ca.cert.NotAfter) < renewalMargin {
-		return nil, nil, fmt.Errorf("the CA in %s expires on %s: see operating/keys.md#replace-the-private-ca",
+	if time.Now().After(ca.cert.NotAfter) {
+		return nil, nil, fmt.Errorf("the CA in %s expired on %s: see operating/keys.md#replace-the-private-ca",
 			ca.Path(), ca.cert.NotAfter.Format(time.DateOnly))
 	}
-	issuer, err := tls.LoadX509KeyPair(ca.Path(), filepath.Join(ca.dir, caKeyFile))
+	caKey, err := config.ReadFileLimited(filepath.Join(ca.dir, caKeyFile), config.MaxCertBytes)
 	if err != nil {
-		return nil, nil, fmt.Errorf("%s must be the key of the first certificate in %s: %w", caKeyFile, ca.Path(), err)
+		return nil, nil, err
+	}
+	issuer, err := tls.X509KeyPair(ca.trusted, caKey)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s must be the key of the first certificate in %s: %w",
+			filepath.Join(ca.dir, caKeyFile), ca.Path(), err)
 	}
 	c := &x509.Certificate{
 		Subject:  pkix.Name{CommonName: fmt.Sprintf("%.64s", hosts[0])},

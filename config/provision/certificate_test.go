@@ -108,13 +108,14 @@ func TestCertificateRenewal(t *testing.T) {
 		time.Sleep(10 * day)
 		check("after 280 days", ca, hosts, false)
 
-		time.Sleep(time.Until(ca.cert.NotAfter) - 100*day)
+		time.Sleep(time.Until(ca.cert.NotAfter) - 10*day)
 		if expires := write(); !expires.Equal(ca.cert.NotAfter) {
 			t.Errorf("the certificate expires at %v, but its CA at %v", expires, ca.cert.NotAfter)
 		}
+		check("as long as the CA lasts", ca, hosts, true)
 		time.Sleep(20 * day)
 		if _, err := ca.WriteCertificate(out, hosts); err == nil || !strings.Contains(err.Error(), "the CA in") {
-			t.Errorf("with a CA that expires soon: %v", err)
+			t.Errorf("with an expired CA: %v", err)
 		}
 	})
 }

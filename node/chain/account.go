@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"hash/maphash"
 	"strings"
@@ -57,6 +58,9 @@ func (k *PublicKey) UnmarshalText(text []byte) error {
 func ParseAccount(text string) (PublicKey, error) {
 	if !strings.HasPrefix(text, "0x") {
 		return ParsePublicKey(text)
+	}
+	if _, err := ParsePublicKey(text[len("0x"):]); err == nil { // it could also be a hash, or a wallet's private key
+		return PublicKey{}, errors.New("write an account of 64 hex digits without 0x, which marks an Ethereum address")
 	}
 	address, err := ethsig.ParseAddress(text)
 	if err != nil {

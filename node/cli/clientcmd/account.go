@@ -48,6 +48,9 @@ func accountCmd(p *cmdutil.Program, use, short, long string, run func(r *account
 		Example: "  baton account " + use + " $(baton key show --key me.json) --api http://127.0.0.1:7002",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			account, err := chain.ParseAccount(p.ResolveAccount(args[0]))
+			if err != nil && strings.HasPrefix(args[0], "0x") {
+				return fmt.Errorf("account %.80q: %w", args[0], err)
+			}
 			if err != nil {
 				return fmt.Errorf("account %.80q: want the 64 hex digits that `%s key show` prints, or a 0x address",
 					args[0], p.Program)

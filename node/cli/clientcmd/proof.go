@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/internal/operator"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // maxProofBytes is the largest proof file that `proof verify` reads.
@@ -89,7 +90,7 @@ func readProofFile(cmd *cobra.Command, path string) ([]byte, error) {
 	if len(data) > maxProofBytes {
 		return nil, fmt.Errorf("%s is too large to be a proof", path)
 	}
-	return data, nil
+	return textfile.Decode(data), nil
 }
 
 func formatProofResult(p *operator.ProofResult) string {

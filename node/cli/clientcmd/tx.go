@@ -20,6 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/internal/operator"
+	"github.com/baton-ha/baton/node/cli/terminal/typedflags"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
 )
@@ -155,6 +156,9 @@ func (f *fieldFlag) parse(text string) error {
 			return err
 		}
 		text = account.String()
+	}
+	if digits, ok := typedflags.Decimal(text); ok && f.isInteger() && !f.isString() {
+		text = digits
 	}
 	value := json.RawMessage(text)
 	if f.isString() {

@@ -83,7 +83,6 @@ func MustFail(t *testing.T, p Program, args ...string) string {
 	if code != 1 {
 		t.Errorf("baton %v: status %d, stdout %q", args, code, stdout)
 	}
-	stderr = stderr
 	if strings.Count(stderr, "\n") != 1 || !strings.HasSuffix(stderr, "\n") || !strings.HasPrefix(stderr, "baton: ") {
 		t.Errorf("baton %v: stderr is not one line: %q", args, stderr)
 	}

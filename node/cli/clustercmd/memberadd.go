@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/internal/operator"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
+	"github.com/baton-ha/baton/node/cli/terminal/typedflags"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
@@ -100,7 +101,7 @@ func (c *memberAdd) addWithFiles(cmd *cobra.Command) error {
 				"--host and --out", name)
 		}
 	}
-	ids := strings.Split(c.req.ID, ",")
+	ids := typedflags.Split(c.req.ID)
 	if len(c.hosts) != len(ids) || len(c.outs) != len(ids) {
 		return errors.New("specify one --host and one --out for each --id")
 	}

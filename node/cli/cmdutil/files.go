@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/raftify/pkg/strictjson"
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // maxKeyFileBytes is an upper bound on the size of a key file. Larger files are assumed not to be keys.
@@ -16,7 +17,7 @@ const maxKeyFileBytes = 8 << 10
 
 // ReadJSONFile decodes a JSON file into v, rejecting unknown and duplicate fields.
 func ReadJSONFile(path string, v any) error {
-	data, err := os.ReadFile(path)
+	data, err := textfile.Read(path)
 	if err != nil {
 		return err
 	}
@@ -48,7 +49,7 @@ func checkNotKeyFile(path string) error {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxKeyFileBytes {
 		return nil //nolint:nilerr // there is no key, and the write reports other errors
 	}
-	data, err := os.ReadFile(path)
+	data, err := textfile.Read(path)
 	if config.IsEncrypted(data) || bytes.Contains(data, []byte(`"private_key"`)) ||
 		bytes.Contains(data, []byte("PRIVATE KEY-----")) {
 		return fmt.Errorf("refusing to overwrite %s, which contains a private key: choose another file", path)

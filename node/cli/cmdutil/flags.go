@@ -1,9 +1,9 @@
 package cmdutil
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/cli/internal/operator"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // defaultAnnotation is the annotation that marks a --config or --api flag as added by [AddConfigFlag] or [APIFlags]. An
@@ -98,9 +99,12 @@ func ReadAppSection(app string) (json.RawMessage, error) {
 	if app == "" || strings.HasPrefix(strings.TrimSpace(app), "{") {
 		return json.RawMessage(app), nil
 	}
-	text, err := os.ReadFile(app)
+	text, err := textfile.Read(app)
 	if err != nil {
 		return nil, fmt.Errorf("--app: %w", err)
+	}
+	if len(bytes.TrimSpace(text)) == 0 {
+		return nil, fmt.Errorf("--app: %s is empty: write {} for a chain without settings", app)
 	}
 	return text, nil
 }

@@ -92,7 +92,7 @@ func (f *APIFlags) IsLocal() bool {
 	}
 	token, err := f.token.secret()
 	return err == nil && token == "" && !slices.ContainsFunc(f.URLs, func(text string) bool {
-		u, err := url.Parse(strings.TrimSpace(text))
+		u, err := url.Parse(text)
 		return err != nil || !config.IsLoopback(u.Hostname())
 	})
 }
@@ -104,7 +104,7 @@ func (f *APIFlags) CommandLine() (string, bool) {
 	const placeholder = "TOKEN"
 	words := []string{f.Program.Name}
 	token := f.token.text
-	hide := token != "" && !strings.HasPrefix(token, config.FilePrefix)
+	hide := token != "" && !strings.HasPrefix(strings.TrimSpace(token), config.FilePrefix)
 	for _, arg := range f.Program.Args {
 		switch {
 		case hide && arg == token:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"slices"
+	"strconv"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
@@ -94,7 +95,7 @@ func (p *Program) OpenStore(location string, c *config.Config) (backup.Store, er
 	}
 	stores := ModulesImplementing[ObjectStore](p)
 	if len(stores) == 0 {
-		return nil, statemachine.MissingModuleError("an s3:// backup store", "s3")
+		return nil, statemachine.MissingModuleError(settings.RedactURLs(strconv.Quote(location)), "s3")
 	}
 	options, err := config.ObjectStoreOptions(c, os.Getenv)
 	if err != nil {

@@ -1,15 +1,15 @@
 package cmdutil
 
 import (
-	"encoding/csv"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/baton-ha/baton/node/cli/terminal/typedflags"
 )
 
 const (
@@ -35,11 +35,6 @@ func AllowEmpty(cmd *cobra.Command, name string) {
 	cobra.CheckErr(cmd.Flags().SetAnnotation(name, allowEmptyAnnotation, []string{}))
 }
 
-var (
-	integerType  = regexp.MustCompile(`^u?int\d*$`)
-	plainDecimal = regexp.MustCompile(`^-?(0|[1-9]\d*)$`)
-)
-
 // CheckSigning returns an error if a [Signing] command would sign something other than what the user has typed. args is
 // the command line, which cobra has already parsed. It refuses:
 //
@@ -47,7 +42,6 @@ var (
 //   - An empty value, as from an unset shell variable, because it would select the default. For example, --save ""
 //     would send the transaction.
 //   - Invalid UTF-8, which JSON encoding would replace with U+FFFD.
-//   - An integer that is not a plain decimal, because 010 would be read as 8.
 //
 // The error never quotes a string value, which may be a secret.
 func CheckSigning(cmd *cobra.Command, args []string) error {
@@ -58,19 +52,15 @@ func CheckSigning(cmd *cobra.Command, args []string) error {
 	flags.AddFlagSet(cmd.Flags())
 	seen := flagValues{}
 	return flags.ParseAll(args, func(f *pflag.Flag, value string) error {
-		switch _, isList := f.Value.(pflag.SliceValue); {
-		case value == "" && f.Annotations[allowEmptyAnnotation] == nil:
+		switch _, isRepeatable := f.Value.(pflag.SliceValue); {
+		case value == "" && f.Annotations[allowEmptyAnnotation] == nil,
+			typedflags.IsList(f) && len(typedflags.Split(value)) == 0:
 			return fmt.Errorf("--%s is empty: specify a value", f.Name)
 		case !utf8.ValidString(value):
 			return fmt.Errorf("--%s is not valid UTF-8", f.Name)
-		case integerType.MatchString(f.Value.Type()) && !plainDecimal.MatchString(value):
-			return fmt.Errorf("--%s is %s: want a decimal number without leading zeros", f.Name, value)
-		case (isList || f.Value.Type() == "stringToString") && strings.Contains(value, "\n"):
-			// pflag parses a list as CSV, and reads only the first line.
-			return fmt.Errorf("--%s contains a line break: repeat the flag for each value", f.Name)
 		case f.Value.Type() == "stringToString":
 			return seen.addPairs(f.Name, value)
-		case isList:
+		case isRepeatable, typedflags.IsList(f):
 			return nil
 		}
 		return seen.add(f.Name, value)
@@ -89,12 +79,8 @@ func (v flagValues) add(name, value string) error {
 }
 
 // addPairs adds a value such as "a=1,b=2". The flag may be repeated, but each key can have only one value.
-func (v flagValues) addPairs(name, list string) error {
-	pairs, err := csv.NewReader(strings.NewReader(list)).Read()
-	if err != nil {
-		return fmt.Errorf("--%s: %w", name, err)
-	}
-	for _, pair := range pairs {
+func (v flagValues) addPairs(name, list string) (err error) {
+	for _, pair := range typedflags.Split(list) {
 		key, value, _ := strings.Cut(pair, "=")
 		err = errors.Join(err, v.add(name+" "+key, value))
 	}

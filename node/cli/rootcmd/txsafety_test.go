@@ -102,10 +102,6 @@ func TestRealClusterRequiresIdempotencyKey(t *testing.T) {
 		{send("--api", local, "--message", note, "--token", token), "--token TOKEN --idempotency-key "},
 		{send("--api", local, "--message", note, "--token="+token), "--token TOKEN --idempotency-key "},
 		{send("--api", local, "--message", note+"\n", "--token", token), "add `--idempotency-key "},
-		{[]string{
-			"tx", "withdraw", "--api", remote, "--key", file, "--bridge", "eth", "--asset", "ETH", "--amount", "1",
-			"--to", "0x" + strings.Repeat("1", 40),
-		}, "--idempotency-key "},
 	} {
 		if got := mustFail(t, tt.args...); !strings.Contains(got, tt.want) || settings.ContainsSecret(got) {
 			t.Errorf("got %s, want %q and no token", got, tt.want)

@@ -2,12 +2,14 @@ package setupcmd
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
+	"github.com/baton-ha/baton/node/cli/terminal/typedflags"
 )
 
 func newTokenIssueCmd() *cobra.Command {
@@ -27,7 +29,7 @@ func newTokenIssueCmd() *cobra.Command {
 			"needs all three.",
 		Example: "  baton token issue --name shop --scopes submit,read --out shop.token >> /etc/baton/tokens",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			scope, err := settings.ParseScope(scopes)
+			scope, err := settings.ParseScope(strings.Join(typedflags.Split(scopes), ","))
 			if err != nil {
 				return fmt.Errorf("--scopes: %w", err)
 			}

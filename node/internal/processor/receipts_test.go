@@ -48,7 +48,10 @@ func payLate(t *testing.T, tune func(*Config)) (string, error) {
 	to := pubKey(testKey(77))
 	done := make(chan error, 1)
 	go func() {
-		_, err := cl.NewSender(c.users[3]).Transfer(t.Context(), client.Transfer{To: to, Amount: "7"})
+		message, err := client.Transfer{To: to, Amount: "7"}.Message()
+		if err == nil {
+			_, err = cl.NewSender(c.users[3]).Send(t.Context(), message)
+		}
 		done <- err
 	}()
 	c.until("the payment is final", network.lost.Load)

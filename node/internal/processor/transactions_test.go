@@ -166,7 +166,7 @@ func TestTransactionsNameTheGenesisBlock(t *testing.T) {
 		}
 		defer cl.Close()
 		to := pub(c.users[1])
-		if _, err := cl.NewSender(c.users[0]).Transfer(t.Context(),
+		if _, err := cl.NewSender(c.users[0]).Transfer(t.Context(), "order",
 			client.Transfer{To: to[:], Amount: "1"}); err != nil {
 			t.Errorf("of the client: %v", err)
 		}

@@ -43,7 +43,7 @@ func TestReplicaForwardsClientAddress(t *testing.T) {
 		r := w.start(cfg)
 		w.ready(r)
 		c, _ := client.New([]string{r.url}, client.Options{HTTP: w.HTTP(), Token: secret})
-		if _, err := c.NewSender(apptest.Key("ann")).Transfer(t.Context(),
+		if _, err := c.NewSender(apptest.Key("ann")).Transfer(t.Context(), "order",
 			client.Transfer{To: key("bob"), Amount: "1"}); err != nil {
 			t.Fatal(err)
 		}

@@ -206,3 +206,10 @@ func TestWithdrawRejectedAfterPayout(t *testing.T) {
 		}
 	}
 }
+
+func TestWithdrawalFromRealClusterRequiresKey(t *testing.T) {
+	// Linux delivers connections to this address locally, but it is not a loopback address.
+	const remote = "http://0.0.0.0:1"
+	clitest.MustContain(t, mustFail(t, "tx", "withdraw", "--api", remote, "--key", newKeyFile(t), "--bridge", "eth",
+		"--asset", "ETH", "--amount", "1", "--to", "0x1111111111111111111111111111111111111111"), "--idempotency-key ")
+}

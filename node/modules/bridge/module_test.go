@@ -42,13 +42,13 @@ func TestSigningCommandsIgnoreNoFlag(t *testing.T) {
 	direct := "bridge direct pause --genesis g --rpc http://x --key k --signature "
 	deposit := "bridge deposit --api http://x --rpc http://x --key k --asset ETH --amount 1"
 	for _, tt := range []struct{ command, want string }{
-		{"bridge change --limit ETH=1,TOK=2 --limit ETH=3", "--limit ETH is repeated"},
-		{"bridge change --limit ETH=1\nTOK=2", "must be a single CSV record"},
-		{"bridge change --limit ETH=1\nTOK", "--limit contains a line break"},
-		{"bridge deploy --pay-gas 0300000", "without leading zeros"},
+		{"bridge change --limit ETH=1,TOK=2 --limit ETH=3", "ETH is repeated"},
+		{"bridge change --limit ETH=1\nETH=2", "ETH is repeated"},
+		{"bridge change --limit ETH=1\nTOK", "must be formatted as key=value"},
+		{"bridge deploy --pay-gas 0x300000", "want a decimal number"},
 		{"bridge resolve --burn=", "--burn is empty"},
 		{direct + "ab", "--signature requires --payer"},
-		{direct + "ab\ncd", "--signature contains a line break"},
+		{direct + "\n", "--signature is empty"},
 		{deposit + " --to=", "--to is empty"},
 		{deposit + " --last-change f", "--last-change requires --genesis"},
 	} {

@@ -1,5 +1,6 @@
 // Package duration parses the durations in config files, environment variables and flags. It extends the format of
-// [time.ParseDuration] with a number of days at the start: "7d", "1.5d" or "1d12h". A day is always 24 hours.
+// [time.ParseDuration] with days and weeks, with spaces, and with units that are spelled out: "7d", "1.5d", "1d12h",
+// "1w" or "30 days". A day is always 24 hours.
 //
 // The names in this package are not part of baton's stable API, and may change in any release.
 package duration
@@ -11,18 +12,33 @@ import (
 	"time"
 )
 
-const hoursPerDay = 24
+const (
+	hoursPerDay = 24
+	daysPerWeek = 7
+)
 
-// leadingDays matches the sign and the number of days at the start of a duration.
-var leadingDays = regexp.MustCompile(`^([-+]?)(\d+(?:\.\d*)?|\.\d+)d`)
+// term matches a number with its unit, and the white space around both.
+var term = regexp.MustCompile(`\s*([\d.]+)\s*([a-zµμ]+)\s*`)
+
+// expandTerm rewrites a [term] for [time.ParseDuration]. That function adds up repeated units, so it also takes care of
+// fractions and of overflow.
+func expandTerm(text string) string {
+	m := term.FindStringSubmatch(text)
+	switch number, unit := m[1], m[2]; unit {
+	case "w", "week", "weeks":
+		return strings.Repeat(number+"h", daysPerWeek*hoursPerDay)
+	case "d", "day", "days":
+		return strings.Repeat(number+"h", hoursPerDay)
+	case "hour", "hours", "min", "minute", "minutes", "sec", "second", "seconds":
+		return number + unit[:1]
+	default:
+		return number + unit
+	}
+}
 
 // Parse parses a duration such as "150ms", "10m" or "7d".
 func Parse(text string) (time.Duration, error) {
-	expanded := text
-	if m := leadingDays.FindStringSubmatch(text); m != nil {
-		// time.ParseDuration adds up repeated units, so it also takes care of fractions and of overflow.
-		expanded = m[1] + strings.Repeat(m[2]+"h", hoursPerDay) + text[len(m[0]):]
-	}
+	expanded := term.ReplaceAllStringFunc(text, expandTerm)
 	d, err := time.ParseDuration(expanded)
 	if err != nil {
 		return 0, fmt.Errorf(`%q is not a duration such as "150ms", "10m" or "7d"`, text)

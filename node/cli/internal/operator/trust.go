@@ -5,12 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/raftify/pkg/textfile"
 )
 
 // Trust contains the trusted values that blocks and proofs are verified against. Unknown values are zero.
@@ -187,7 +187,7 @@ func (f KeysFile) Rotations() ([]block.Rotation, error) {
 	if f == "" {
 		return nil, nil
 	}
-	data, err := os.ReadFile(string(f))
+	data, err := textfile.Read(string(f))
 	if err == nil {
 		err = json.Unmarshal(data, &keys)
 	}

@@ -83,6 +83,8 @@ export async function keyFromFile(file: string | KeyFile): Promise<Signer> {
  * backup, and is lost if the site's data is cleared. If the account is valuable, add a second key to it with add_key.
  */
 export async function storedKey(name = 'default'): Promise<Signer> {
+  // Without this, a browser that is short of space may evict the key. It may ask the user first, so do not wait.
+  void navigator.storage?.persist().catch(() => false);
   const fresh = await newSecret();
   const db = await new Promise<IDBDatabase>((resolve, reject) => {
     const open = indexedDB.open('baton');
