@@ -125,7 +125,7 @@ func TestInitErrors(t *testing.T) {
 		},
 		"fund amount": {
 			InitOptions{Out: "x", Fund: map[string]map[string]string{keyA: {"native": "1.5"}}},
-			"fund is \"1.5\"",
+			keyA + " is \"1.5\"",
 		},
 		"out is no path": {InitOptions{Out: filepath.Join(full, "x", "y")}, "not a directory"},
 	} {

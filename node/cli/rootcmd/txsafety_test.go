@@ -72,7 +72,8 @@ func TestRepeatAfterUnknownOutcomePaysOnce(t *testing.T) {
 	}
 	args := strings.Fields(corrected[1])
 	lossy.Store(true)
-	if status, _, stderr := clitest.Run(t, batonProgram(), append(args, "--timeout", "1s")...); status != exitUnknownOutcome {
+	status, _, stderr := clitest.Run(t, batonProgram(), append(args, "--timeout", "1s")...)
+	if status != exitUnknownOutcome {
 		t.Errorf("status %d, want an unknown outcome: %s", status, stderr)
 	}
 	lossy.Store(false)

@@ -97,9 +97,9 @@ func TestFilesAsEditorsSaveThem(t *testing.T) {
 
 	s := newOfflineSigner(t)
 	clitest.MustSucceed(t, s.program, s.args("tx transfer --amount 5 --to "+receiver)...)
-	partner, _ := newKeyFile(t)
 	inEachForm(t, func(t *testing.T) {
-		mustSucceed(t, "tx", "cosign", s.file, "--key", partner, "--yes", "--save", filepath.Join(t.TempDir(), "tx"))
+		partner, _ := newKeyFile(t)
+		mustSucceed(t, "tx", "cosign", s.file, "--key", partner, "--yes")
 	}, s.file)
 }
 

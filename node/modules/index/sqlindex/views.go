@@ -71,7 +71,8 @@ func exactInSQLite(a amountColumn) string {
 func (x *index) updateViews(ctx context.Context) error {
 	for _, v := range amountViews {
 		if x.db.postgres == nil {
-			if err := x.db.withWriteTx(ctx, func(tx *writeTx) error { return x.updateSQLiteView(ctx, tx, v) }); err != nil {
+			err := x.db.withWriteTx(ctx, func(tx *writeTx) error { return x.updateSQLiteView(ctx, tx, v) })
+			if err != nil {
 				return fmt.Errorf("update view %s: %w", v.name, err)
 			}
 			continue
