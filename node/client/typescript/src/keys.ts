@@ -65,7 +65,7 @@ export const generateKey = async (): Promise<Signer> => signerOf(await newSecret
 export async function keyFromFile(file: string | KeyFile): Promise<Signer> {
   let fields: KeyFile | undefined;
   try {
-    fields = typeof file === 'string' ? JSON.parse(file) : file;
+    fields = typeof file === 'string' ? JSON.parse(file.trim()) : file; // trim also drops a byte-order mark
   } catch {
     // Discard the parser's error, because it would quote the secret key.
   }
