@@ -2,7 +2,6 @@ package config
 
 import (
 	"bytes"
-	"cmp"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -121,13 +120,17 @@ func (p Program) ReadFile(path string) (*Config, []byte, error) {
 	return cfg, data, nil
 }
 
-// LogsJSON reports whether log.format is json for the config file at path. It ignores all other keys, so that a node can
-// log in that format why its config is invalid.
+// jsonLogSetting matches the log section of a config file that asks for JSON.
+var jsonLogSetting = regexp.MustCompile(`(?i)"log"\s*:\s*\{[^}]*"format"\s*:\s*"json"`)
+
+// LogsJSON reports whether log.format is json for the config file at path. It does not parse the file, so that a node
+// can log in that format why its config is invalid.
 func LogsJSON(path string) bool {
-	var file struct{ Log struct{ Format string } }
-	data, _ := ReadFileLimited(path, maxConfigBytes) // without the file, only the environment counts
-	_ = json.Unmarshal(data, &file)
-	return keyword(cmp.Or(os.Getenv(EnvName("log.format")), file.Log.Format)) == "json"
+	if format := os.Getenv(EnvName("log.format")); format != "" {
+		return keyword(format) == "json"
+	}
+	data, _ := ReadFileLimited(path, maxConfigBytes) // a missing file asks for nothing
+	return jsonLogSetting.Match(data)
 }
 
 // decode returns the defaults, overridden by the content of a config file.
@@ -183,6 +186,9 @@ func (c Config) effective(data []byte) (*Config, error) {
 		v.MustBindEnv(key, name)
 		if text := c.service.getenv(name); text != os.Getenv(name) {
 			v.Set(key, text) // viper cannot see the unit's variables
+		}
+		if err := checkLineEnding(fields[key], c.service.getenv(name)); err != nil {
+			problems = append(problems, fmt.Errorf("environment variable %s (%s): %w", name, key, err))
 		}
 		// Decode each key separately, so that an error names its variable. The file has already been checked.
 		if err := v.UnmarshalKey(key, fields[key].Addr().Interface(), decodeOptions); err != nil {
@@ -351,6 +357,15 @@ func setValue(v reflect.Value, text string) (err error) {
 	}
 	if err := strictjson.Decode([]byte(text), v.Addr().Interface()); err != nil {
 		return fmt.Errorf("want JSON: %w", err)
+	}
+	return nil
+}
+
+// checkLineEnding returns an error if text, the value for the string v, comes from a file with Windows line endings. As
+// a path it would name another file, and trimming it could abandon a directory that is already in use.
+func checkLineEnding(v reflect.Value, text string) error {
+	if v.Kind() == reflect.String && strings.HasSuffix(text, "\r") {
+		return errors.New("the value ends with a carriage return: save its file with Unix line endings")
 	}
 	return nil
 }

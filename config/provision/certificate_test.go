@@ -78,6 +78,31 @@ func TestOnlyLoopbackFilesPermitBootstrap(t *testing.T) {
 	}
 }
 
+// An image may be made from the files of a loopback cluster, and get a network address later.
+func TestPermissionOfInitEndsOnNetwork(t *testing.T) {
+	for _, key := range []string{"api.listen", "sync.listen", "listen"} {
+		path := filepath.Join(testCluster(t, InitOptions{Nodes: 1}), "node1", configName)
+		data := filepath.Join(filepath.Dir(path), config.DefaultDataDir)
+		isPermitted := func() bool {
+			n, err := baton.Open(path)
+			if err == nil {
+				err = RemoveUnusedBootstrapFile(n)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = os.Stat(filepath.Join(data, blockstore.PermissionFile))
+			return err == nil
+		}
+		if err := setKey(path, key, "0.0.0.0:7009"); err != nil || isPermitted() {
+			t.Fatalf("%s: the files of init would start the chain: %v", key, err)
+		}
+		if err := errors.Join(os.Remove(data), PermitBootstrap(data)); err != nil || !isPermitted() {
+			t.Errorf("%s: the operator cannot start the chain: %v", key, err)
+		}
+	}
+}
+
 func TestCertificateRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, out, hosts := newCA(t), t.TempDir(), []string{"10.0.0.4", "api.example"}

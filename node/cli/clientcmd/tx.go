@@ -336,12 +336,13 @@ func newTxSendCmd(p *cmdutil.Program) *cobra.Command {
 		text string
 	)
 	cmd := &cobra.Command{
-		Use:   "send --api URL[,URL..] --key FILE --message JSON",
+		Use:   "send --api URL[,URL..] --key FILE --message JSON --idempotency-key ID",
 		Short: "Send an arbitrary JSON message",
 		Long: "send signs and sends a transaction with one message, a JSON object with a \"type\" field.\n" +
 			TxHelp,
-		Example: `  baton tx send --api http://127.0.0.1:7002 --key me.json --message '{"type":"TYPE",...}'`,
-		Args:    cobra.NoArgs,
+		Example: `  baton tx send --api http://127.0.0.1:7002 --key me.json --idempotency-key order-1 ` +
+			`--message '{"type":"TYPE",...}'`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var message map[string]json.RawMessage
 			if err := json.Unmarshal([]byte(text), &message); err != nil || message["type"] == nil {
@@ -364,12 +365,13 @@ func newTxTransferCmd(p *cmdutil.Program) *cobra.Command {
 		to, asset, amount string
 	)
 	cmd := &cobra.Command{
-		Use:   "transfer --api URL[,URL..] --key FILE --to PUBKEYHEX --amount N [--asset native]",
+		Use:   "transfer --api URL[,URL..] --key FILE --to PUBKEYHEX --amount N [--asset native] --idempotency-key ID",
 		Short: "Transfer funds to another account",
 		Long: "transfer sends an amount of an asset from the account of --key to another account.\n" +
 			TxHelp,
-		Args:    cobra.NoArgs,
-		Example: "  baton tx transfer --api http://127.0.0.1:7002 --key me.json --to $ACCOUNT --amount 5",
+		Args: cobra.NoArgs,
+		Example: "  baton tx transfer --api http://127.0.0.1:7002 --key me.json --to $ACCOUNT --amount 5 " +
+			"--idempotency-key order-1",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			receiver, err := chain.ParseAccount(p.ResolveAccount(to))
 			if err != nil {

@@ -27,7 +27,7 @@ type idempotencyKeyFlag string
 // Set implements [pflag.Value].
 func (k *idempotencyKeyFlag) Set(text string) error {
 	*k = idempotencyKeyFlag(text)
-	return statemachine.CheckIdempotencyKey(cmp.Or(strings.TrimSpace(text), text))
+	return statemachine.CheckIdempotencyKey(cmp.Or(trimInvisible(text), text))
 }
 
 // String implements [pflag.Value].
@@ -35,6 +35,9 @@ func (k *idempotencyKeyFlag) String() string { return string(*k) }
 
 // Type implements [pflag.Value].
 func (*idempotencyKeyFlag) Type() string { return "string" }
+
+// trimInvisible removes surrounding white space, and the byte-order mark that precedes the first key of a file.
+func trimInvisible(key string) string { return strings.TrimSpace(strings.TrimPrefix(key, "\ufeff")) }
 
 // errBlankKey is returned for an idempotency key that consists of white space, such as an empty line of a CRLF file.
 var errBlankKey = errors.New("--idempotency-key contains only white space: specify your ID for this order")
@@ -44,14 +47,15 @@ var errBlankKey = errors.New("--idempotency-key contains only white space: speci
 // library may have created.
 func (f *TxFlags) trimKey(ctx context.Context, c *client.Client, keys client.AccountKeys) error {
 	exact := string(f.idempotencyKey)
-	trimmed := strings.TrimSpace(exact)
+	trimmed := trimInvisible(exact)
 	if trimmed == exact {
 		return nil
 	}
 	if statemachine.CheckIdempotencyKey(exact) == nil {
 		record, err := c.KeyRecord(ctx, keys.Account, exact)
 		if err != nil {
-			return fmt.Errorf("look up idempotency key %q: %w", exact, err)
+			return fmt.Errorf("idempotency key %q has invisible characters, so a node must look it up first: %w", exact,
+				err)
 		}
 		if record != nil {
 			return nil

@@ -75,7 +75,8 @@ func (f *TxFlags) checkReceiver(cmd *cobra.Command, receiver chain.PublicKey) er
 	}
 	switch known, err := f.isKnownReceiver(ctx, c, keys, receiver); {
 	case err != nil:
-		return f.reportUnsettled(cmd, fmt.Errorf("check the receiver: %w", err))
+		return f.reportUnsettled(cmd, fmt.Errorf("check the receiver, which `%s tx send` would skip: %w",
+			f.API.Program.Name, err))
 	case known:
 		return nil
 	}

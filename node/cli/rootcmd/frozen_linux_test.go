@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -75,4 +76,8 @@ func TestFailedStartIsLoggedAsJSON(t *testing.T) {
 	check("in use")
 	edit(t, conf, func(file map[string]any) { file["lisen"] = "" })
 	check("lisen")
+	if err := os.WriteFile(conf, []byte(`{"id": node1, "log": {"format": "json"}}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	check("line 1")
 }

@@ -122,7 +122,7 @@ func TestWhiteSpaceAroundKeyPaysOnce(t *testing.T) {
 	t.Parallel()
 	l, bob, cy := newAnnsLedger(t), apptest.Account("bob"), apptest.Account("cy")
 	longest := strings.Repeat("k", 64)
-	for _, key := range []string{"order-17", "order-17\r", "order-17 ", longest + "\r", longest} {
+	for _, key := range []string{"order-17", "order-17\r", "order-17 ", "\ufefforder-17\r", longest + "\r", longest} {
 		mustSucceed(t, l.transfer(l.URL(0), bob, "--idempotency-key", key)...)
 	}
 	for key, want := range map[string]string{"order-17\r": "key_used", "\r": "only white space"} {

@@ -142,6 +142,9 @@ func TestConfigValuesAsTyped(t *testing.T) {
 		clitest.MustContain(t, mustFail(t, "config", "set", "--config", conf, key, ambiguous), key)
 	}
 	clitest.MustContain(t, mustFail(t, "config", "set", "--config", conf, "sync.rate", "9000000000TiB"), "whole number")
+	clitest.MustContain(t, mustFail(t, "config", "set", "--config", conf, "data_dir", "data\r"), "carriage return")
+	t.Setenv("BATON_DATA_DIR", "data\r")
+	clitest.MustContain(t, mustFail(t, "config", "check", "--config", conf), "BATON_DATA_DIR", "carriage return")
 
 	if token, err := batonProgram().Token(" secret\r\n"); token != "secret" {
 		t.Errorf("got the token %q, %v", token, err)

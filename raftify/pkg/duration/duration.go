@@ -17,8 +17,8 @@ const (
 	daysPerWeek = 7
 )
 
-// term matches a number with its unit, and the white space around both.
-var term = regexp.MustCompile(`\s*([\d.]+)\s*([a-zµμ]+)\s*`)
+// term matches a number with its unit, and the white space after each.
+var term = regexp.MustCompile(`([\d.]+)\s*([a-zµμ]+)\s*`)
 
 // expandTerm rewrites a [term] for [time.ParseDuration]. That function adds up repeated units, so it also takes care of
 // fractions and of overflow.
@@ -38,7 +38,7 @@ func expandTerm(text string) string {
 
 // Parse parses a duration such as "150ms", "10m" or "7d".
 func Parse(text string) (time.Duration, error) {
-	expanded := term.ReplaceAllStringFunc(text, expandTerm)
+	expanded := term.ReplaceAllStringFunc(strings.TrimSpace(text), expandTerm)
 	d, err := time.ParseDuration(expanded)
 	if err != nil {
 		return 0, fmt.Errorf(`%q is not a duration such as "150ms", "10m" or "7d"`, text)

@@ -21,7 +21,7 @@ func TestParse(t *testing.T) {
 		}
 	}
 	const overflow = "106752d"
-	for _, text := range []string{"", "7", "d", ".d", "6M", "7ds", "1d2", "1d-1h", "1y", "off", overflow} {
+	for _, text := range []string{"", "7", "d", ".d", "6M", "7ds", "1 30m", "1d2", "1d-1h", "1y", "off", overflow} {
 		if got, err := Parse(text); err == nil || !strings.Contains(err.Error(), strconv.Quote(text)) {
 			t.Errorf("Parse(%q) = %v, %v; want an error that quotes the input", text, got, err)
 		}

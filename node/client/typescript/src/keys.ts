@@ -84,7 +84,8 @@ export async function keyFromFile(file: string | KeyFile): Promise<Signer> {
  */
 export async function storedKey(name = 'default'): Promise<Signer> {
   // Without this, a browser that is short of space may evict the key. It may ask the user first, so do not wait.
-  void navigator.storage?.persist().catch(() => false);
+  // Workers lack this method.
+  void navigator.storage?.persist?.().catch(() => false);
   const fresh = await newSecret();
   const db = await new Promise<IDBDatabase>((resolve, reject) => {
     const open = indexedDB.open('baton');

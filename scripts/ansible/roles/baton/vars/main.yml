@@ -77,6 +77,7 @@ baton_node_files: >-
   {%-   endif -%}
   {%- endif -%}
   {{ files }}
+# A variable, unlike api.ca_file, is harmless to every release that a replica may be rolled back to.
 baton_ca_drop_in_text: |
   [Service]
   Environment=SSL_CERT_FILE=/etc/baton/ca.pem
