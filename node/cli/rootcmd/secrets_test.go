@@ -44,6 +44,10 @@ func TestMisreadPasswordIsRefusedAndHidden(t *testing.T) {
 			t.Errorf("%s: %s", url, stderr)
 		}
 	}
+	edit(t, conf, func(c map[string]any) { c["index"] = map[string]any{"database": "postgres://me:hidden42@127.0.0.1/a"} })
+	if report := mustSucceed(t, append(check, "--json")...); strings.Contains(report, "hidden42") {
+		t.Errorf("the report contains the password: %s", report)
+	}
 	edit(t, conf, func(c map[string]any) {
 		c["index"] = map[string]any{"webhooks": []any{map[string]any{
 			"name": "till", "url": "https://me:Xy@hidden42/z@localhost/hook", "secret": "file:" + file,

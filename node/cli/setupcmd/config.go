@@ -51,7 +51,11 @@ func newConfigCheckCmd(p *cmdutil.Program) *cobra.Command {
 			if len(r.Compared) > 0 {
 				text += "compared with " + strings.Join(r.Compared, ", ") + "\n"
 			}
-			err = output.Result(cmd, admin.AsJSON, r, "%s", text)
+			report, err := json.Marshal(r)
+			if err != nil {
+				return err
+			}
+			err = output.Result(cmd, admin.AsJSON, json.RawMessage(settings.RedactURLs(string(report))), "%s", text)
 			warnings := output.Lines("warning: ", slices.Concat(r.Differences, r.Warnings))
 			output.Remark(cmd, "%s", p.SubstituteName(warnings))
 			return err
