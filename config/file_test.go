@@ -114,7 +114,7 @@ func TestServiceIgnoresLines(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "baton.service"), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		got := readService([]string{dir}, "baton.service").ListValue("Environment")
+		got := readService([]string{dir}).ListValue("Environment")
 		if want := []string{"A=1", "B=2"}; !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, want %q", name, got, want)
 		}
@@ -140,7 +140,7 @@ func TestService(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	s := readService([]string{dir + "/lib", dir + "/etc"}, "baton.service")
+	s := readService([]string{dir + "/lib", dir + "/etc"})
 	if s.Value("User") != "baton" || s.getenv("BATON_ID") != "a b" ||
 		!slices.Equal(s.ListValue("ReadWritePaths"), []string{"/var/lib/one", "/a b"}) {
 		t.Errorf("%+v", s)

@@ -13,7 +13,7 @@ func TestLockDirGivesUp(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer held.Close()
+		defer held.Close() //nolint:errcheck // only a lock
 		if _, err := lockDir(dir); err == nil || !strings.Contains(err.Error(), "another command") {
 			t.Errorf("got %v, want a refusal", err)
 		}

@@ -46,13 +46,14 @@ func findService(path string) Service {
 		return Service{}
 	}
 	dirs := []string{"/lib/systemd/system", "/usr/lib/systemd/system", "/run/systemd/system", "/etc/systemd/system"}
-	return readService(dirs, "baton.service")
+	return readService(dirs)
 }
 
-// readService reads a unit and its drop-ins from dirs. A file in a later directory overrides a file with the same name
+// readService reads the unit and its drop-ins from dirs. A file in a later directory overrides a file of the same name
 // in an earlier directory, as in systemd.unit(5). We parse the files instead of asking systemd, because commands must
 // also work from a rescue system.
-func readService(dirs []string, name string) Service {
+func readService(dirs []string) Service {
+	const name = "baton.service"
 	texts := map[string]string{} // keyed by drop-in name, or "" for the unit file
 	for _, dir := range dirs {
 		if text, _ := os.ReadFile(filepath.Join(dir, name)); len(text) > 0 { // a masked unit is empty

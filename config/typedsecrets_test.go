@@ -89,7 +89,7 @@ func TestEnvironmentFileWildcard(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if env := readService([]string{dir}, "baton.service").env; env["A"] != "1" || env["B"] != "2" {
+	if env := readService([]string{dir}).env; env["A"] != "1" || env["B"] != "2" {
 		t.Errorf("got %v, want A=1 and B=2", env)
 	}
 }

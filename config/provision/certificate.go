@@ -157,7 +157,8 @@ func signCertificate(c *x509.Certificate, issuer *tls.Certificate) (cert, key []
 		issuer = &tls.Certificate{Leaf: c, PrivateKey: private}
 	}
 	c.NotBefore, c.BasicConstraintsValid = time.Now().Add(-backdating), true
-	if cert, err = x509.CreateCertificate(rand.Reader, c, issuer.Leaf, private.Public(), issuer.PrivateKey); err != nil {
+	cert, err = x509.CreateCertificate(rand.Reader, c, issuer.Leaf, private.Public(), issuer.PrivateKey)
+	if err != nil {
 		return nil, nil, err
 	}
 	if key, err = x509.MarshalPKCS8PrivateKey(private); err != nil {

@@ -19,7 +19,8 @@ import (
 )
 
 // TxHelp is the help paragraph shared by the commands whose message must not execute twice.
-const TxHelp = "\nPass your ID for the order as --idempotency-key, and repeat the same command after a crash or exit\n" +
+const TxHelp = "\n" +
+	"Pass your ID for the order as --idempotency-key, and repeat the same command after a crash or exit\n" +
 	"status 3. The status is 0 if the message was executed, now or earlier, and 1 if the key is canceled or\n" +
 	"was used for another message. Invalid flags also cause status 1, so close an order only on the\n" +
 	"\"outcome\" that --json prints. A rejection cancels the key permanently, unless it is retryable or the\n" +

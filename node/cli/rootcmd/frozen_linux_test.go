@@ -58,7 +58,7 @@ func TestFailedStartIsLoggedAsJSON(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer taken.Close()
+	defer taken.Close() //nolint:errcheck // only holds the port
 	check := func(want string) {
 		t.Helper()
 		node := start(t, conf)

@@ -68,6 +68,7 @@ func TestFilesAsEditorsSaveThem(t *testing.T) {
 	check := []string{"config", "check", "--local", "--json", "--config", conf}
 	want := mustSucceed(t, check...)
 	inEachForm(t, func(t *testing.T) {
+		t.Helper()
 		if got := mustSucceed(t, check...); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -83,6 +84,7 @@ func TestFilesAsEditorsSaveThem(t *testing.T) {
 		t.Fatal(err)
 	}
 	inEachForm(t, func(t *testing.T) {
+		t.Helper()
 		dir, _ := cluster(t, "--app", app)
 		edit(t, filepath.Join(dir, "genesis.json"), func(genesis map[string]any) {
 			if fee := section(genesis, "app")["fee"]; fee != "2" {
@@ -98,6 +100,7 @@ func TestFilesAsEditorsSaveThem(t *testing.T) {
 	s := newOfflineSigner(t)
 	clitest.MustSucceed(t, s.program, s.args("tx transfer --amount 5 --to "+receiver)...)
 	inEachForm(t, func(t *testing.T) {
+		t.Helper()
 		partner, _ := newKeyFile(t)
 		mustSucceed(t, "tx", "cosign", s.file, "--key", partner, "--yes")
 	}, s.file)

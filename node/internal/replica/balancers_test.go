@@ -96,7 +96,7 @@ func TestBalancers(t *testing.T) {
 	}
 	for name, test := range balancers {
 		t.Run(name, func(t *testing.T) {
-			w := makeCluster(t, 1, false) // the balancers are real processes
+			w := makeCluster(t) // the balancers are real processes
 			replicas := []*testReplica{w.start(w.config("replica1")), w.start(w.config("replica2"))}
 			w.ready(replicas...)
 			addrs := [2]string{replicas[0].APIAddr(), replicas[1].APIAddr()}
@@ -179,7 +179,7 @@ func TestBalancersRepeatNoTransaction(t *testing.T) {
 	}
 	for name, test := range balancers {
 		t.Run(name, func(t *testing.T) {
-			w := makeCluster(t, 1, false)
+			w := makeCluster(t)
 			var posts atomic.Int64
 			var addrs [2]string
 			for i := range addrs {
@@ -223,7 +223,7 @@ func TestHAProxyEndsRequestsOfASilentReplica(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	w := makeCluster(t, 1, false)
+	w := makeCluster(t)
 	var posts atomic.Int64
 	var addrs [2]string
 	for i := range addrs {

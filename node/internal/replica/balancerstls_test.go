@@ -22,7 +22,7 @@ func TestBalancersUseTLS(t *testing.T) {
 	}
 	for name, test := range balancers {
 		t.Run(name, func(t *testing.T) {
-			w := makeCluster(t, 1, false)
+			w := makeCluster(t)
 			files, cert := issueCertificate(t, w.host)
 			_, foreign := issueCertificate(t, w.host)
 			var addrs [2]string

@@ -19,12 +19,12 @@ const (
 	probeTimeout = 15 * time.Second
 )
 
-// ErrFrozen is returned when a node holds its admin socket open, but does not respond. The request may still take effect
-// if the node resumes.
+// ErrFrozen is returned when a node holds its admin socket open, but does not respond. The request may still take
+// effect if the node resumes.
 var ErrFrozen = errors.New("the node does not respond")
 
-// watchdog is an [http.RoundTripper] that cancels requests to a frozen node. A timeout cannot do that, because a healthy
-// export or import may take hours, and may be silent while it waits for the other end of a pipe.
+// watchdog is an [http.RoundTripper] that cancels requests to a frozen node. A timeout cannot do that, because a
+// healthy export or import may take hours, and may be silent while it waits for the other end of a pipe.
 type watchdog struct{ next http.RoundTripper }
 
 // RoundTrip watches the node until the response's body is closed.

@@ -62,8 +62,8 @@ func TestWatchdog(t *testing.T) {
 						}
 					}
 				})}
-				go server.Serve(l) //nolint:errcheck // ends with Close
-				defer server.Close()
+				go server.Serve(l)   //nolint:errcheck // ends with Close
+				defer server.Close() //nolint:errcheck // in memory
 				c := &http.Client{Transport: watchdog{&http.Transport{DialContext: l.dial, DisableKeepAlives: true}}}
 				resp, err := c.Get("http://admin/export") //nolint:noctx // the watchdog must end it
 				if err == nil {

@@ -95,7 +95,8 @@ func updatePostgresView(ctx context.Context, tx *writeTx, v amountView) error {
 	var current bool
 	var options string
 	if err := tx.QueryRowContext(ctx, `SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = $2),
-		COALESCE(' WITH (' || array_to_string(reloptions, ', ') || ')', '') FROM pg_class c WHERE oid = to_regclass($1)`,
+		COALESCE(' WITH (' || array_to_string(reloptions, ', ') || ')', '')
+		FROM pg_class c WHERE oid = to_regclass($1)`,
 		v.name, v.amounts[0].name+"_text").Scan(&current, &options); err != nil || current {
 		return err
 	}
