@@ -52,7 +52,7 @@ func CheckSigning(cmd *cobra.Command, args []string) error {
 	flags.AddFlagSet(cmd.Flags())
 	seen := flagValues{}
 	return flags.ParseAll(args, func(f *pflag.Flag, value string) error {
-		switch _, isRepeatable := f.Value.(pflag.SliceValue); {
+		switch _, isList := f.Value.(pflag.SliceValue); {
 		case value == "" && f.Annotations[allowEmptyAnnotation] == nil,
 			typedflags.IsList(f) && len(typedflags.Split(value)) == 0:
 			return fmt.Errorf("--%s is empty: specify a value", f.Name)
@@ -60,7 +60,7 @@ func CheckSigning(cmd *cobra.Command, args []string) error {
 			return fmt.Errorf("--%s is not valid UTF-8", f.Name)
 		case f.Value.Type() == "stringToString":
 			return seen.addPairs(f.Name, value)
-		case isRepeatable, typedflags.IsList(f):
+		case isList:
 			return nil
 		}
 		return seen.add(f.Name, value)

@@ -95,7 +95,9 @@ func TestOperatorCommands(t *testing.T) {
 	awaitOutput(t, on(0, "history"), "node3 ("+hosts[2]+":7000) becomes a voter", "stops on request", "are resumed")
 	well()
 
+	t.Setenv("BATON_INSECURE", "true") // the name is not a loopback address
 	clitest.MustContain(t, mustFail(t, on(1, "member move --host nosuch.invalid")...), "was not moved", "nosuch.invalid")
+	t.Setenv("BATON_INSECURE", "")
 	moved := clitest.UniqueHost()
 	awaitOutput(t, on(1, "member move --host "+moved), "restart it there", "exit 0")
 	stop(1)

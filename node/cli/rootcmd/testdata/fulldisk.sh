@@ -4,7 +4,8 @@ mkdir "$D/disk"
 mount -t tmpfs -o size=100m tmpfs "$D/disk"
 "$B" init --nodes 1 --out "$D/c" --fund "$("$B" key new --out "$D/me.json")=10" >/dev/null
 baton() { "$B" "$@" --config "$D/c/node1/config.json"; }
-pay() { "$B" tx transfer --api http://127.0.0.1:7002 --timeout 2m --key "$D/me.json" --to "$(printf %064x 1)" --amount 1; }
+pay() { "$B" tx transfer --api http://127.0.0.1:7002 --timeout 2m --key "$D/me.json" --amount 1 \
+	--to "$("$B" key show --key "$D/me.json")"; }
 await() {
 	local deadline=$((SECONDS + 120))
 	until baton status >"$D/status" 2>&1 || true; grep -q "^$1" "$D/status"; do

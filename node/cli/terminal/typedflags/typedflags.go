@@ -34,7 +34,11 @@ func convert(f *pflag.Flag) {
 	case integerType.MatchString(typ):
 		f.Value = decimal{f.Value}
 	case IsList(f):
-		f.Value = list{f.Value}
+		if slice, ok := f.Value.(pflag.SliceValue); ok {
+			f.Value = sliceList{list{f.Value}, slice}
+		} else {
+			f.Value = list{f.Value}
+		}
 		if f.DefValue == "[]" {
 			f.DefValue = "" // pflag omits an empty list from the help only for its own types
 		}
@@ -95,4 +99,10 @@ func (l list) Set(text string) error {
 		}
 	}
 	return nil
+}
+
+// sliceList is a [list] whose items remain available to commands that inspect their flags.
+type sliceList struct {
+	list
+	pflag.SliceValue
 }
