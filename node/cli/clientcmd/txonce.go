@@ -182,7 +182,8 @@ func (f *TxFlags) reportUnsettled(cmd *cobra.Command, err error) error {
 		return f.printFailure(cmd, out, err)
 	}
 	if !errors.Is(err, client.ErrMalformed) { // ErrMalformed contains its own advice
-		err = fmt.Errorf("%w; the outcome of idempotency key %q is unknown: repeat the command", err, f.idempotencyKey)
+		err = fmt.Errorf("%w; the outcome of idempotency key %q is unknown: fix the cause if it persists, and "+
+			"repeat the command with the same key", err, f.idempotencyKey)
 	}
 	return f.printFailure(cmd, out, cmdutil.UnknownOutcomeError{Err: err})
 }

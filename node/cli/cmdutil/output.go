@@ -39,7 +39,11 @@ func (p *Program) PrintError(stderr io.Writer, err error) int {
 	if status, ok := errors.AsType[ExitError](err); ok || err == nil {
 		return int(status)
 	}
-	if errors.Is(err, client.ErrUnavailable) && errors.As(err, new(x509.UnknownAuthorityError)) {
+	cause := err
+	if unknown, ok := errors.AsType[UnknownOutcomeError](err); ok {
+		cause = unknown.Err
+	}
+	if errors.Is(cause, client.ErrUnavailable) && errors.As(cause, new(x509.UnknownAuthorityError)) {
 		// The client's error ends with the cause, and cannot know how this program is given a CA.
 		err = fmt.Errorf("the node's TLS certificate is not trusted: set SSL_CERT_FILE to the CA certificate (%w)", err)
 	}

@@ -15,8 +15,8 @@ func newBootstrapCmd(p *cmdutil.Program) *cobra.Command {
 		Use: "bootstrap", Short: "Bootstrap a new chain (run once)", Args: cobra.NoArgs,
 		Long: "bootstrap authorizes the first start of a chain. Start the nodes, and then run it once, on one\n" +
 			"machine. On the node with the lowest id, it also works before the node is started. The\n" +
-			"authorization is consumed when the cluster forms. You need this command only after `baton init\n" +
-			"--systemd`; otherwise init has already authorized the start.\n\n" +
+			"authorization is consumed when the cluster forms. Only a cluster on loopback, created without\n" +
+			"--systemd, starts without this command.\n\n" +
 			"bootstrap waits up to 10 s for the cluster to form, and then records in this node's processor key\n" +
 			"file that the chain has started. If the cluster forms later, run `baton member sync` to do that.\n\n" +
 			"If the cluster already exists, bootstrap leaves it alone and succeeds; with --json, changed is\n" +

@@ -68,8 +68,8 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonIsolated, alarm: true, quiet: gracePeriod,
 		cause: "A replica reaches no ready processor, or its token is refused. A processor knows only outdated " +
 			"keys for its peers, and needs [new files](operating/keys.md#a-node-has-outdated-keys).",
-		advice: "Check the processors and the network to them, including any proxy. If they require a token, check " +
-			"the replica's keys.token.",
+		advice: "Check the processors and the network to them, including any proxy. If they require TLS and a " +
+			"token, check that the replica uses https:// addresses, api.ca_file and keys.token.",
 	},
 	{
 		reason: api.ReasonLargePackets, alarm: true,

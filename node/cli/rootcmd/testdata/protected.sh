@@ -30,6 +30,8 @@ pay https://10.9.0.1:7002 first
 # A stranger has neither a token nor the CA.
 SSL_CERT_FILE=c/ca.pem refuses token account show --api https://10.9.0.1:7002 "$me"
 refuses 'not trusted' account show --api https://10.9.0.1:7002 --token file:c/client.token --timeout 1s "$me"
+refuses SSL_CERT_FILE tx transfer --api https://10.9.0.1:7002 --timeout 1s --key me.json --to "$me" --amount 1 \
+	--idempotency-key first
 
 # Neither an edit nor a reload can drop the protection.
 refuses 'set api.auth, or' config set "${node[@]}" api.auth ''
@@ -52,6 +54,8 @@ kill $! && wait $!
 
 # A renewal with a new CA.
 "$B" key ca --out next
+"$B" key cert --ca next --host 10.9.0.2 --out c/node1
+"$B" config check "${node[@]}" 2>&1 | grep 'not valid for 10.9.0.1'
 "$B" key cert --ca next --host 10.9.0.1 --out c/node1
 "$B" reload "${node[@]}"
 cp next/ca.pem c/
