@@ -199,7 +199,7 @@ func TestConfig(t *testing.T) {
 		{`"metrics"`, `"metric"`, "unknown key"},
 		{`"expect": 3`, `"expect": 1`, "election.expect is 1"},
 		{`"expect": 3`, `"max_voters": 2`, "election.max_voters is 2"},
-		{`"metrics"`, `"election": {"heartbeat": "1s"}, "metrics"`, "election.heartbeat: unknown key"},
+		{`"expect": 3`, `"heartbeat": "1s"`, "election.heartbeat: unknown key"},
 		{`"metrics"`, `"listen": "7000", "metrics"`, `listen is "7000"`},
 		{`"metrics"`, `"peer_keys": {}, "metrics"`, "peer_keys: unknown key"},
 		{`"data_dir": "/var/lib/baton-validator"`, `"data_dir": ""`, "data_dir is missing"},
