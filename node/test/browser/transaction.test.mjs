@@ -44,7 +44,7 @@ test('the transaction and block views', { timeout: 180_000 }, async (t) => {
   await t.test('a block says what each transaction does', async () => {
     await open(`block/${offer.height}`, `Block ${offer.height}`);
     assert.equal(
-      await panel.locator('li bdi').textContent(),
+      await panel.locator('li > span').textContent(),
       `2 messages: ${2n * price} native → ${buyer.account.slice(0, 10)}…; offer asset="gold" count=1 price=${price}`,
     );
     await shot('block');
