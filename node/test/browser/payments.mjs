@@ -90,7 +90,8 @@ async function startCluster(dir) {
   const hosts = createHosts(5);
   const [out, store, backupKey] = ['cluster', 'store', 'backup.key'].map((name) => path.join(dir, name));
   await shop(
-    ...['init', '--nodes', '5', '--out', out, '--chain-id', chainId, '--hosts', hosts.map((h) => h.address).join()],
+    ...['init', '--nodes', '5', '--out', out, '--chain-id', chainId, '--insecure'],
+    ...['--hosts', hosts.map((h) => h.address).join()],
     ...['--app', JSON.stringify({ tx_fee: fee })],
     ...['--fund', `${keys.payer.id}=${funds}`, '--fund', `${keys.bank.id}=${2 * orders * overdraft}`],
   );
@@ -101,6 +102,7 @@ async function startCluster(dir) {
     await cluster.run(node, 'config', 'set', 'backup.to', store, 'backup.recipient', recipient.trim());
     await cluster.start(node);
   }
+  await cluster.run(cluster.nodes[0], 'bootstrap');
   return { cluster, keys, hosts, backups: ['--from', store, '--key', backupKey] };
 }
 
