@@ -103,6 +103,22 @@ func TestPermissionOfInitEndsOnNetwork(t *testing.T) {
 	}
 }
 
+func TestPermissionOfInitEndsInAnyDataDir(t *testing.T) {
+	dir, moved := filepath.Join(testCluster(t, InitOptions{Nodes: 1}), "node1"), filepath.Join(t.TempDir(), "data")
+	t.Setenv("BATON_DATA_DIR", moved)
+	t.Setenv("BATON_API_LISTEN", "10.0.0.1:7002")
+	n, err := baton.Open(filepath.Join(dir, configName))
+	if err := errors.Join(err, os.Rename(filepath.Join(dir, config.DefaultDataDir), moved)); err != nil {
+		t.Fatal(err)
+	}
+	if err := RemoveUnusedBootstrapFile(n); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(filepath.Join(moved, blockstore.PermissionFile)); err == nil {
+		t.Error("the files of init would start the chain")
+	}
+}
+
 func TestCertificateRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, out, hosts := newCA(t), t.TempDir(), []string{"10.0.0.4", "api.example"}

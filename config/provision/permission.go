@@ -1,6 +1,7 @@
 package provision
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -25,26 +26,33 @@ func writePermission(dir, text string) error {
 	return config.WriteNewFile(filepath.Join(dir, blockstore.PermissionFile), []byte(text), 0o600)
 }
 
-// RemoveUnusedBootstrapFile removes the bootstrap permission that Init wrote to the default data directory, unless the
-// node may use it. It may not if it listens on a network, or if it uses a different directory, for example because
-// BATON_DATA_DIR is set. A later start without that setting would otherwise bootstrap the chain a second time.
+// RemoveUnusedBootstrapFile removes the bootstrap permissions that the node must not use:
+//
+//   - The permission that Init wrote, if the node listens on a network.
+//   - A permission in the default data directory, if the node uses another directory, for example because
+//     BATON_DATA_DIR is set. A later start without that setting would otherwise bootstrap the chain a second time.
 func RemoveUnusedBootstrapFile(n *config.Node) error {
-	dir := n.Config.Resolve(config.DefaultDataDir)
-	file := filepath.Join(dir, blockstore.PermissionFile)
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil //nolint:nilerr // the node could not use it either
+	used := filepath.Join(n.Config.Paths().DataDir, blockstore.PermissionFile)
+	text, _ := os.ReadFile(used) // usually there is no permission
+	var errs []error
+	if string(text) == initPermission && listensOnNetwork(n.Config) {
+		errs = append(errs, os.Remove(used))
 	}
-	written, err := os.Stat(dir)
-	used, usedErr := os.Stat(n.Config.Paths().DataDir)
-	if err == nil && usedErr == nil && os.SameFile(written, used) &&
-		(string(text) != initPermission || !listensOnNetwork(n.Config)) {
-		return nil
+	defaultDir := n.Config.Resolve(config.DefaultDataDir)
+	unused := filepath.Join(defaultDir, blockstore.PermissionFile)
+	if _, err := os.Stat(unused); err == nil && !isSameDir(defaultDir, n.Config.Paths().DataDir) {
+		errs = append(errs, os.Remove(unused))
 	}
-	if err := os.Remove(file); err != nil {
-		return fmt.Errorf("remove the bootstrap permission that the node may not use: %w", err)
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("remove a bootstrap permission that the node must not use: %w", err)
 	}
 	return nil
+}
+
+func isSameDir(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 func listensOnNetwork(c *config.Config) bool {
