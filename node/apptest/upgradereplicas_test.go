@@ -16,7 +16,7 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/fullnode"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/replica"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
@@ -83,7 +83,7 @@ func (c *replicatedCluster) startReplica(cfg replica.Config) (stop func()) {
 		}
 	})
 	c.t.Cleanup(stop)
-	time.Sleep(fullnode.ReportInterval / 4)
+	time.Sleep(cluster.ReportInterval / 4)
 	return stop
 }
 
@@ -110,7 +110,7 @@ func (c *replicatedCluster) wantUpgrade() {
 func (c *replicatedCluster) report(body string) int {
 	c.t.Helper()
 	//nolint:noctx // the node is in this process
-	resp, err := c.HTTP().Post(c.sources[0]+fullnode.ReportPath, "application/json", strings.NewReader(body))
+	resp, err := c.HTTP().Post(c.sources[0]+cluster.ReportPath, "application/json", strings.NewReader(body))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -133,7 +133,7 @@ func TestProposalChecksReplicas(t *testing.T) {
 		c.Stop(leader)
 		c.wantRefusal(c.Leader(), "replica1 at 127.0.2.1")
 		c.Start(leader)
-		time.Sleep(2 * fullnode.ReportInterval)
+		time.Sleep(2 * cluster.ReportInterval)
 
 		c.Stop(source)
 		c.Start(source)
@@ -185,7 +185,7 @@ func TestProposalChecksReplicasOfReplicas(t *testing.T) {
 		relay.Apps = []chain.App{c.two, c.one}
 		c.startReplica(relay)
 		c.startReplica(c.replicaConfig(2, "http://"+relay.Sync.Listen))
-		time.Sleep(fullnode.ReportInterval)
+		time.Sleep(cluster.ReportInterval)
 		c.wantRefusal(c.Leader(), "replica2 at 127.0.2.2 (behind 127.0.2.1)")
 	})
 }
@@ -196,19 +196,19 @@ func TestReportOmitsPassedVersions(t *testing.T) {
 		c := newReplicatedCluster(t)
 		cfg := c.replicaConfig(1, c.sources...)
 		cfg.Apps = []chain.App{c.one, c.two}
-		for len(cfg.Apps) <= fullnode.MaxReportedVersions {
+		for len(cfg.Apps) <= cluster.MaxReportedVersions {
 			app := newTally("tally-1", 1) // has no migration, so it can follow any version
 			app.Version = fmt.Sprint("tally-", len(cfg.Apps)+1)
 			cfg.Apps = append(cfg.Apps, app)
 		}
 		c.startReplica(cfg)
 		c.wantUpgrade()
-		last := cfg.Apps[fullnode.MaxReportedVersions]
+		last := cfg.Apps[cluster.MaxReportedVersions]
 		c.Stop(0)
 		c.Install(0, last, c.two, c.one)
 		c.Start(0)
 		c.Leader()
-		time.Sleep(2 * fullnode.ReportInterval)
+		time.Sleep(2 * cluster.ReportInterval)
 		request := adminapi.UpgradeRequest{Version: last.Version}
 		if _, err := c.nodes[0].RequestUpgrade(t.Context(), request); err != nil {
 			t.Errorf("the proposal of %s returned %v, want no error", last.Version, err)
@@ -273,7 +273,7 @@ func TestOnlyOutdatedReplicaAsksForNewerBinary(t *testing.T) {
 			c.startReplica(cfg)
 		}
 		logged := func(text string) bool {
-			time.Sleep(2 * fullnode.ReportInterval)
+			time.Sleep(2 * cluster.ReportInterval)
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			return strings.Contains(strings.Join(c.warnings, ""), text)
@@ -297,7 +297,7 @@ func TestMalformedReportsAreRefused(t *testing.T) {
 			`{"id":"a\u001b[2J","versions":["tally-1"]}`,
 			`{"id":"a","versions":["run this command"]}`,
 			`{"id":"a","versions":["tally-1"],"addr":"::1%run this command"}`,
-			`{"id":"a","versions":[` + strings.Repeat(`"v",`, fullnode.MaxReportedVersions) + `"v"]}`,
+			`{"id":"a","versions":[` + strings.Repeat(`"v",`, cluster.MaxReportedVersions) + `"v"]}`,
 		} {
 			if status := c.report(body); status != http.StatusBadRequest {
 				t.Errorf("%s: status %d, want 400", body, status)

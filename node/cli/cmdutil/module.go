@@ -17,11 +17,12 @@ import (
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/cli/internal/reload"
 	"github.com/baton-ha/baton/node/internal/backup"
+	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
 // Module is an optional feature that can be linked into a binary. The packages bridge, index, s3 and demo in
 // node/modules each provide one. A module also implements one or more of [Commands], [TxCommands], [ChainModule],
-// [NodeModule], [ObjectStore] and [config.Checker].
+// [NodeModule], [RecoveryGuard], [ObjectStore] and [config.Checker].
 type Module = interface {
 	// Name returns the name of the module's package.
 	Name() string
@@ -47,6 +48,13 @@ type ChainModule interface {
 type NodeModule interface {
 	// Attach adds the module's service to n, if the node's config enables it. It is called before the node starts.
 	Attach(p *Program, files *config.Node, n Node, log zerolog.Logger) error
+}
+
+// RecoveryGuard is implemented by a [Module] that can refuse a recovery. `recover start --force` with the module's name
+// overrides it.
+type RecoveryGuard interface {
+	Module
+	recovery.Guard
 }
 
 // ObjectStore is implemented by a [Module] that can open an s3:// URL as a backup store.

@@ -202,9 +202,15 @@ func (res restoreResult) lossNotes() (notes []string) {
 		notes = append(notes, "changes to account keys are undone too, so a removed key works again until its account "+
 			"removes it again")
 	}
-	if hasBridge(res.Backup.bundle.Genesis) {
+	switch {
+	case !hasBridge(res.Backup.bundle.Genesis):
+	case res.Backup.restore.Origin.Lineage.Rollback:
 		notes = append(notes, "this chain has a bridge, and its payouts are never undone: keep services that send "+
-			`withdrawals stopped, and follow bridge/INCIDENTS.md#withdrawals-in-lost-blocks`)
+			"withdrawals stopped, add `--force bridge` to `recover start`, and follow "+
+			"bridge/INCIDENTS.md#withdrawals-in-lost-blocks")
+	default:
+		notes = append(notes, "this chain has a bridge: keep services that send withdrawals stopped, and pass the "+
+			"approvers' data directories to `recover start --from` (bridge/INCIDENTS.md#after-a-recovery-or-a-restore)")
 	}
 	return append(notes, "if the processor key was rotated in a lost block, clients reject the new cluster until you "+
 		"rotate its processor key using the root key (operating/keys.md)")

@@ -39,10 +39,13 @@ func TestSurvivorIsOlderThanTheBackup(t *testing.T) {
 	clitest.MustContain(t, s.mustSucceed(survivor.on(0, "recover show")...), "baton restore --from "+prefix+" --key")
 	clitest.MustContain(t, s.fails(survivor.on(0, recoverStart)...), "restore --from "+prefix+"`", "--force stale")
 
-	// An unreachable store does not block the recovery.
-	survivor.set(0, "backup.to", filepath.Join(t.TempDir(), "unmounted"))
-	clitest.MustContain(t, s.warns(survivor.on(0, "recover show")...), "could not be checked", "baton "+recoverStart)
-	clitest.MustContain(t, s.warns(survivor.on(0, recoverStart)...), "could not be checked", "was formed by node1")
+	// An unmounted volume looks like a missing or an empty directory.
+	for _, unmounted := range []string{filepath.Join(t.TempDir(), "missing"), t.TempDir()} {
+		survivor.set(0, "backup.to", unmounted)
+		clitest.MustContain(t, s.warns(survivor.on(0, "recover show")...), "could not be checked", "baton "+recoverStart)
+		clitest.MustContain(t, s.fails(survivor.on(0, recoverStart+" --force stale")...), unmounted, "--force unread")
+	}
+	clitest.MustContain(t, s.mustSucceed(survivor.on(0, recoverStart+" --force unread")...), "was formed by node1")
 
 	// The restore also preserves the third payment if it is given an export that contains it, for example from a
 	// replica.

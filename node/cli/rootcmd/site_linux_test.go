@@ -40,7 +40,7 @@ func newSite(t *testing.T, nodes int) *site {
 	return newSiteOf(t, batonProgram(), nodes)
 }
 
-func newSiteOf(t *testing.T, p *CLI, nodes int) *site {
+func newSiteOf(t *testing.T, p *CLI, nodes int, initFlags ...string) *site {
 	t.Helper()
 	tmp := t.TempDir()
 	s := &site{t: t, program: p, hosts: uniqueHosts(nodes), dir: tmp + "/cluster", payer: tmp + "/me.json"}
@@ -49,8 +49,9 @@ func newSiteOf(t *testing.T, p *CLI, nodes int) *site {
 		s.store = bucket + s.store
 	}
 	payer := strings.TrimSpace(s.mustSucceed("key", "new", "--out", s.payer))
-	s.mustSucceed("init", "--out", s.dir, "--hosts", strings.Join(s.hosts, ","), "--chain-id", "mine",
-		"--fund", payer+"=100000")
+	s.mustSucceed(append([]string{
+		"init", "--out", s.dir, "--hosts", strings.Join(s.hosts, ","), "--chain-id", "mine", "--fund", payer + "=100000",
+	}, initFlags...)...)
 	s.newBackupKey()
 	return s
 }
@@ -190,8 +191,7 @@ func TestRecoverThreeOfFive(t *testing.T) {
 	s.status("node1 has the block", func(st api.Status) bool { return st.Height == 2 })
 	s.stop()
 
-	const recoverStart = "recover start --chain-id mine --lost node3,node4,node5"
-	s.set(1, "backup.to", "", "backup.recipient", "") // an empty store would add a warning to the refusal
+	const recoverStart = "recover start --chain-id mine --lost node3,node4,node5 --force unread" // no backup
 	clitest.MustContain(t, mustFail(t, s.on(1, recoverStart)...), "no response from node1")
 	s.startNode(0)
 	awaitOutput(t, s.on(1, recoverStart), `"node1" at `+s.hosts[0], "has a better chain", "exit 1")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -33,11 +34,12 @@ func compareReplicas(a, b api.Replica) int {
 // trackedReplica is the latest report from one replica.
 type trackedReplica struct {
 	versions []string
+	chain    *ReplicaChain
 	at       time.Time
 }
 
-// ReplicaTracker remembers which application versions the replicas have recently reported to this node. The zero value
-// is ready to use, and is safe for concurrent use.
+// ReplicaTracker remembers which application versions and chains the replicas have recently reported to this node. The
+// zero value is ready to use, and is safe for concurrent use.
 type ReplicaTracker struct {
 	mu            sync.Mutex
 	replicas      map[replicaKey]trackedReplica
@@ -55,7 +57,7 @@ func (t *ReplicaTracker) ExpectReports(d time.Duration) {
 
 // Record stores a replica's report, unless a newer report is already stored. If the tracker is full, it drops reports
 // from unknown replicas, so that a flood of forged reports cannot evict a real replica.
-func (t *ReplicaTracker) Record(r api.Replica) {
+func (t *ReplicaTracker) Record(r api.Replica, chain *ReplicaChain) {
 	if r.ReportAgeMs < 0 || r.ReportAgeMs >= replicaTTL.Milliseconds() {
 		return
 	}
@@ -71,7 +73,7 @@ func (t *ReplicaTracker) Record(r api.Replica) {
 	case !known && len(t.replicas) >= maxReplicas:
 		t.overflowUntil = now.Add(replicaTTL)
 	case !at.Before(old.at):
-		t.replicas[key] = trackedReplica{versions: r.CodeVersions, at: at}
+		t.replicas[key] = trackedReplica{versions: r.CodeVersions, chain: chain, at: at}
 	}
 }
 
@@ -97,4 +99,20 @@ func (t *ReplicaTracker) List() adminapi.ReplicaList {
 	}
 	slices.SortFunc(list.Replicas, compareReplicas)
 	return list
+}
+
+// Reports returns the same replicas as List, in the form in which a node passes their reports on.
+func (t *ReplicaTracker) Reports() (reports []ReplicaReport) {
+	replicas := t.List().Replicas
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, r := range replicas {
+		addr, _, _ := strings.Cut(r.Addr, "%") // an IPv6 zone has no meaning on another machine
+		if tracked, known := t.replicas[replicaKeyOf(r)]; known {
+			reports = append(reports, ReplicaReport{
+				ID: r.ID, Versions: r.CodeVersions, Chain: tracked.chain, Addr: addr, AgeMs: r.ReportAgeMs,
+			})
+		}
+	}
+	return reports
 }

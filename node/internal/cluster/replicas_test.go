@@ -22,9 +22,9 @@ func replicaReport(id, addr string, age time.Duration, versions ...string) api.R
 func TestReplicaFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var tracker ReplicaTracker
-		tracker.Record(replicaReport("real", "10.0.0.4", 0, "1"))
+		tracker.Record(replicaReport("real", "10.0.0.4", 0, "1"), nil)
 		for i := range 10 * maxReplicas {
-			tracker.Record(replicaReport(fmt.Sprint("forged", i), "10.0.0.9", 0, "2"))
+			tracker.Record(replicaReport(fmt.Sprint("forged", i), "10.0.0.9", 0, "2"), nil)
 		}
 		list := tracker.List()
 		kept := slices.ContainsFunc(list.Replicas, func(r api.Replica) bool { return r.ID == "real" })
@@ -34,7 +34,7 @@ func TestReplicaFlood(t *testing.T) {
 		}
 
 		time.Sleep(replicaTTL / 2)
-		tracker.Record(replicaReport("real", "10.0.0.4", 0, "1"))
+		tracker.Record(replicaReport("real", "10.0.0.4", 0, "1"), nil)
 		time.Sleep(replicaTTL / 2)
 		if list := tracker.List(); len(list.Replicas) != 1 || list.Overflow {
 			t.Errorf("after the flood: %+v, want only the real replica", list)
@@ -47,7 +47,7 @@ func TestReplicaProblems(t *testing.T) {
 	listOf := func(reports ...api.Replica) adminapi.ReplicaList {
 		var tracker ReplicaTracker
 		for _, r := range reports {
-			tracker.Record(r)
+			tracker.Record(r, nil)
 		}
 		return tracker.List()
 	}

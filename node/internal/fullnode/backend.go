@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/catchup"
 	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pkg/apierror"
@@ -176,6 +177,9 @@ func (b *Backend) IsObserver(st *statemachine.State) bool { return b.node.Execut
 func (b *Backend) CheckExecuted(h block.Height) error {
 	return catchup.CheckExecuted(b.node.Store, fastsync.TrustedBlockFromPin(b.node.cfg.Sync.Pin), h)
 }
+
+// ReplicaReports returns the recent reports of the replicas that follow this node.
+func (b *Backend) ReplicaReports() []cluster.ReplicaReport { return b.node.Replicas.Reports() }
 
 // PersistChain returns once all blocks that are final on this node are durable on its disk. A replica otherwise syncs
 // them in the background, so a crash can lose the latest ones. PersistChain fails if the store has failed or is closed.

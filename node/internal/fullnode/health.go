@@ -2,10 +2,7 @@ package fullnode
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
-	"net"
 	"net/http"
 	"runtime"
 	"slices"
@@ -16,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/chain/codec"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
 )
@@ -67,38 +64,6 @@ func (n *Node) HasExpiredCertificate() bool {
 	return ok && valid.Check(time.Now()) != nil
 }
 
-// ReportPath is the path on a processor's sync.listen listener to which replicas post a ReplicaReport. Without these
-// reports, a replica's problems would not appear in the cluster status, and an upgrade would overlook its binary.
-const ReportPath = "/sync/v1/report"
-
-// ReportInterval is how often a replica posts a ReplicaReport, and ReportTimeout is how long it waits for the response.
-const (
-	ReportInterval = 2 * time.Second
-	ReportTimeout  = ReportInterval / 2
-)
-
-// MaxReportedVersions is the maximum length of [ReplicaReport.Versions].
-const MaxReportedVersions = 8
-
-// ReplicaReport lists a replica's problems, or the application versions in its binary. The sender is authenticated by
-// an access token at best, so a report contains only names and reason codes, and no free text.
-type ReplicaReport struct {
-	ID       string       `json:"id"`
-	Reasons  []api.Reason `json:"reasons,omitempty"`
-	Versions []string     `json:"versions,omitempty"`
-	// Addr and AgeMs are set if the sender relays the versions of a replica that follows it. They are that replica's IP
-	// address, and the age of its report.
-	Addr  string `json:"addr,omitempty"`
-	AgeMs int64  `json:"age_ms,omitempty"`
-}
-
-// isValid reports whether the strings in r are safe to store and to show to an operator.
-func (r *ReplicaReport) isValid() bool {
-	invalidName := func(name string) bool { return !codec.ValidName(name) }
-	return codec.ValidName(r.ID) && (r.Addr == "" || net.ParseIP(r.Addr) != nil) &&
-		len(r.Versions) <= MaxReportedVersions && !slices.ContainsFunc(r.Versions, invalidName)
-}
-
 // ReplicaProblemText returns the description of a problem reported by a replica, or "" if replicas do not report that
 // reason.
 func ReplicaProblemText(r api.Reason) string {
@@ -127,25 +92,11 @@ func ReplicaProblemText(r api.Reason) string {
 }
 
 func (n *Node) handleReport(w http.ResponseWriter, r *http.Request) {
-	const maxBytes = 1 << 10
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(ReportInterval))
-	var report ReplicaReport
-	if json.NewDecoder(io.LimitReader(r.Body, maxBytes)).Decode(&report) != nil || !report.isValid() {
-		http.Error(w, "malformed report", http.StatusBadRequest)
-		return
-	}
-	host, _, _ := net.SplitHostPort(r.RemoteAddr)
-	if len(report.Versions) > 0 {
-		replica := api.Replica{ID: report.ID, Addr: host, CodeVersions: report.Versions}
-		if report.Addr != "" {
-			replica.Addr, replica.Via, replica.ReportAgeMs = report.Addr, host, report.AgeMs
-		}
-		n.Replicas.Record(replica)
-	}
+	report, host := n.Replicas.Receive(w, r)
 	for _, reason := range report.Reasons {
 		if text := ReplicaProblemText(reason); text != "" {
 			p := health.NewProblem(api.ReasonReplica, "the replica %s at %s reports: %s", report.ID, host, text)
-			n.Monitor.Note(p.Text, p, 3*ReportInterval)
+			n.Monitor.Note(p.Text, p, 3*cluster.ReportInterval)
 		}
 	}
 }

@@ -405,10 +405,10 @@ func (n *Node) serveReaders(ctx context.Context) error {
 	}
 	listening := ln.Addr()
 	n.readersAddr.Store(&listening)
-	n.Replicas.ExpectReports(ReportInterval + ReportTimeout)
+	n.Replicas.ExpectReports(cluster.ReportInterval + cluster.ReportTimeout)
 	mux := http.NewServeMux()
 	mux.Handle("/", n.server.Protect(settings.ScopeRead, http.HandlerFunc(n.handleSync)))
-	mux.Handle("POST "+ReportPath, n.server.Protect(settings.ScopeMonitor, http.HandlerFunc(n.handleReport)))
+	mux.Handle("POST "+cluster.ReportPath, n.server.Protect(settings.ScopeMonitor, http.HandlerFunc(n.handleReport)))
 	readers := fastsync.ReadOnlyServer{
 		Handler: mux, MaxConns: n.files.Readers,
 		TLS: n.server.TLSConfig(), Logger: n.cfg.Logger,

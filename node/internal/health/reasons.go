@@ -80,15 +80,16 @@ var reasonInfos = []reasonInfo{
 	{
 		reason: api.ReasonChainMismatch, alarm: true,
 		cause: "A member has a different genesis file, or a replica has received blocks that do not match its chain.",
-		advice: "Stop the node with the wrong genesis.json, install the correct file, run `baton reinit`, and start " +
-			"it again. On a replica, do the same with its current file, and keep the old data directory.",
+		advice: "Stop the member with the wrong genesis.json, install the correct file, run `baton reinit`, and " +
+			"start it again. A replica reports its own next step.",
 	},
 	{
 		reason: api.ReasonForked, alarm: true,
 		cause: "A replica's latest block was lost in a recovery or a restore. Its data directory may be the last " +
 			"copy of the lost blocks.",
-		advice: "Stop this replica, run `baton reinit`, and start it again. Keep the old data directory, which " +
-			"reinit moves aside. An index in that directory is rebuilt; any other index needs an empty database.",
+		advice: "Keep this replica's data directory, and save its blocks with `baton block export --out FILE`. Find " +
+			"out what they contain before you return the replica to service.",
+		guide: "operating/replicas.md#a-replica-holds-lost-blocks",
 	},
 	{
 		reason: api.ReasonClusterMismatch, alarm: true,

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/pkg/progress"
+	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
@@ -37,6 +38,10 @@ type Config struct {
 
 func (c *Config) storeOptions() blockstore.Options {
 	return blockstore.Options{Dir: c.DataDir, FS: c.Disk, Logger: c.Logger, CacheBytes: int64(c.Limits.StoreCacheBytes)}
+}
+
+func (c *Config) serverConfig() server.Config {
+	return server.Config{API: c.API, Limits: c.Limits, Net: c.Peer.Net, Machines: c.Peer.Hosts()}
 }
 
 func (c *Config) openStore() (*blockstore.Store, error) { return blockstore.Open(c.storeOptions()) }

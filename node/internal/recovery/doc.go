@@ -1,5 +1,5 @@
 // Package recovery forms a new cluster when a majority of the old cluster is permanently lost. If that majority
-// returns after all, it ensures that at most one of the two clusters keeps signing. See rules F1 to F14 in
+// returns after all, it ensures that at most one of the two clusters keeps signing. See rules F1 to F15 in
 // internals/recovery.md, and operating/recover.md for the operator's guide.
 //
 // # Guarantees

@@ -45,8 +45,7 @@ func NewHaltedNode(ctx context.Context, cfg Config) (_ *HaltedNode, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("peer link: %w", err)
 	}
-	listener := server.Config{API: cfg.API, Limits: cfg.Limits, Net: cfg.Peer.Net, Machines: cfg.Peer.Hosts()}
-	if h.api, err = server.StartPlaceholder(ctx, listener, cfg.SocketDir, h, cfg.Logger); err != nil {
+	if h.api, err = server.StartPlaceholder(ctx, cfg.serverConfig(), cfg.SocketDir, h, cfg.Logger); err != nil {
 		return nil, errors.Join(err, h.link.Close())
 	}
 	return h, nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -27,6 +28,8 @@ type Overview struct {
 	Forks []Fork `json:"forks,omitempty"`
 	// Silent are the ids of the members that did not respond.
 	Silent []string `json:"silent,omitempty"`
+	// Replicas contains the latest report of each replica that follows a running node.
+	Replicas []cluster.ReplicaReport `json:"replicas,omitempty"`
 	// Backups and Best are set by [Overview.SelectBestCopy].
 	Backups Backups   `json:"backups,omitzero"`
 	Best    *BestCopy `json:"best,omitempty"`
@@ -106,6 +109,7 @@ func Show(ctx context.Context, cfg Config) (_ *Overview, err error) {
 	o.Others = append(o.Others, c.queryAll(ctx, own)...)
 	others := statusesOf(o.Others)
 	o.Silent = cfg.unresponsiveMembers(cfg.memberLists([]*NodeStatus{own}, others), others)
+	o.Replicas = latestReports(own.Replicas, others)
 	return o, o.findForks(ctx, c, blocks)
 }
 

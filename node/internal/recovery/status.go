@@ -77,6 +77,8 @@ type NodeStatus struct {
 	// Halted is set if the process responds but is not running a node: it is a [HaltedNode]. The chain of a halted
 	// directory does not change.
 	Halted bool `json:"halted,omitempty"`
+	// Replicas contains the recent reports of the replicas that follow a running node. Only commands receive it.
+	Replicas []cluster.ReplicaReport `json:"replicas,omitempty"`
 	// Root contains the latest key rotation granted by the root keys, preceded by the rotation before it if there is
 	// one.
 	Root []block.Rotation `json:"root,omitempty"`

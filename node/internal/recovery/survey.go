@@ -22,8 +22,9 @@ import (
 // F1).
 
 // listenDuration is how long Start waits to be contacted by nodes that it does not know. A node without a leader
-// contacts all known addresses once per watchInterval, but its previous attempt may still be waiting to connect.
-const listenDuration = 2*watchInterval + dialTimeout
+// contacts all known addresses once per watchInterval, but its previous attempt may still be waiting to connect. The
+// same goes for the reports of a replica.
+const listenDuration = max(2*watchInterval+dialTimeout, cluster.ReportInterval+2*cluster.ReportTimeout)
 
 // maxCallers limits how many nodes Start discovers from incoming requests, because an attacker with a processor key
 // can invent any number of nodes.
@@ -71,8 +72,16 @@ func (c *callerCollector) add(n Node) {
 }
 
 // awaitCallers listens on the peer port for a few seconds, and returns the nodes that contact it. They may have become
-// members while this node was down, and may hold the latest blocks.
-func (a *Agent) awaitCallers(ctx context.Context, o *Options) (cluster.StoredPeers, error) {
+// members while this node was down, and may hold the latest blocks. Meanwhile, it collects the replicas' reports.
+func (a *Agent) awaitCallers(ctx context.Context, o *Options, replicas *cluster.ReplicaTracker,
+) (cluster.StoredPeers, error) {
+	if !o.Force.Replica && !o.isRollback() {
+		stop, err := a.cfg.listenForReplicas(ctx, replicas)
+		if err != nil {
+			return cluster.StoredPeers{}, err
+		}
+		defer stop()
+	}
 	found := &callerCollector{agent: a, authenticatedOnly: o.Force.Listener}
 	cfg := a.cfg.Peer
 	cfg.Peers = []peer.Peer{cfg.Self()}

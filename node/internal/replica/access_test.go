@@ -8,7 +8,7 @@ import (
 
 	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/fullnode"
+	"github.com/baton-ha/baton/node/internal/cluster"
 )
 
 // TestSyncListenerScopes verifies that downloading the chain requires the read scope, and that reporting a problem
@@ -26,7 +26,7 @@ func TestSyncListenerScopes(t *testing.T) {
 			r.SetTokens(settings.Tokens{hash: {Name: "test", Hash: hash, Scope: scope}})
 			for required, route := range map[settings.Scope]struct{ method, path, body string }{
 				settings.ScopeRead:    {http.MethodGet, "/sync/v1/blocks?from=1&to=1", ""},
-				settings.ScopeMonitor: {http.MethodPost, fullnode.ReportPath, `{"id":"replica2"}`},
+				settings.ScopeMonitor: {http.MethodPost, cluster.ReportPath, `{"id":"replica2"}`},
 			} {
 				req, err := http.NewRequestWithContext(t.Context(), route.method, "http://"+cfg.Sync.Listen+route.path,
 					strings.NewReader(route.body))

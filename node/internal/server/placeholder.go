@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 
 	"github.com/rs/zerolog"
@@ -53,10 +54,7 @@ func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter 
 	codes := map[string]api.Code{
 		pathTransactions: api.CodeNoLeader, pathReady: api.CodeNotReady, pathLeader: api.CodeNotLeader,
 	}
-	rt := newRouter(log, nil, cfg.WriteTimeout, nil)
-	rt.origins = cfg.Origins
-	rt.hosts = cfg.allowedHosts()
-	rt.auth = newAuthenticator(cfg.ValidTokens)
+	rt := cfg.placeholderRouter(log)
 	response := func(w http.ResponseWriter, r *http.Request) error {
 		switch r.URL.Path {
 		case pathHealth:
@@ -86,11 +84,46 @@ func StartPlaceholder(ctx context.Context, cfg Config, socketDir string, waiter 
 		}
 		rt.serve(w, r, "other", n, response)
 	})
-	p.http = httpserver.New(handler, cfg.timeouts(), cfg.HeaderBytes, log)
-	var cert certificate
-	cert.p.Store(cfg.Certificate)
-	p.http.Start(&fairshare.Listener{Listener: l, Pool: fairshare.NewPool(placeholderConns)}, cert.config())
+	p.http = cfg.startPlaceholderServer(l, handler, log)
 	return p, nil
+}
+
+// StartProtected serves handler on addr, with the API's certificate and tokens, in a process that runs no node. Each
+// request requires one of the given scopes. ctx applies only to the call itself.
+func StartProtected(ctx context.Context, cfg Config, addr string, scopes settings.Scope, handler http.Handler,
+	log zerolog.Logger,
+) (*Placeholder, error) {
+	rt := cfg.placeholderRouter(log)
+	cfg.Listen = addr
+	l, err := cfg.listen(ctx)
+	if err != nil {
+		return nil, err
+	}
+	protected := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		rt.serve(w, r, "other", scopeRequirement{scopes}, func(w http.ResponseWriter, r *http.Request) error {
+			handler.ServeHTTP(w, r)
+			return nil
+		})
+	})
+	return &Placeholder{http: cfg.startPlaceholderServer(l, protected, log)}, nil
+}
+
+// placeholderRouter returns a router without routes that applies the API's access checks.
+func (c *Config) placeholderRouter(log zerolog.Logger) *router {
+	rt := newRouter(log, nil, c.WriteTimeout, nil)
+	rt.origins = c.Origins
+	rt.hosts = c.allowedHosts()
+	rt.auth = newAuthenticator(c.ValidTokens)
+	return rt
+}
+
+// startPlaceholderServer serves handler on l, with the API's certificate.
+func (c *Config) startPlaceholderServer(l net.Listener, handler http.Handler, log zerolog.Logger) *httpserver.Server {
+	s := httpserver.New(handler, c.timeouts(), c.HeaderBytes, log)
+	var cert certificate
+	cert.p.Store(c.Certificate)
+	s.Start(&fairshare.Listener{Listener: l, Pool: fairshare.NewPool(placeholderConns)}, cert.config())
+	return s
 }
 
 // startHaltedSocket responds to all requests on the admin socket in dir with [admin.CodeHalted] and the reason.

@@ -71,6 +71,9 @@
 // fault, all clients must receive responses and all nodes must reach the same height. Stopped nodes must not leak
 // goroutines or memory. The chaos tests with real processes (node/test/chaos) use the same checks and clients.
 //
+// A recovery without --force must keep every block that a running replica or the backup store holds, even if the store
+// is unmounted at first.
+//
 // Throughout every run, each machine's store is also checked for lost final blocks (I22). Only the retention period,
 // an emptied or restored data directory, or a recovery from another source excuses a loss. A crash may undo only the
 // writes that no fsync has covered yet.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -68,6 +69,7 @@ type server interface {
 	Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
 	Status() api.Status
 	FinalChain() *execution.FinalChain
+	Export(ctx context.Context, w io.Writer, from, to block.Height, state bool) error
 }
 
 // process is one run of a node.

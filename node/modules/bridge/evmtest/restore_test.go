@@ -152,7 +152,7 @@ func TestOrderIsPaidOnce(t *testing.T) {
 					r.depositToken(token)
 					r.awaitAsset("T", 1000)
 				}
-				backup := r.loseProcessor(c.asset, c.rollback)
+				backup := r.loseProcessor(c.asset, c.rollback, "--force", "bridge")
 				for _, n := range r.all[1:] {
 					r.check(os.RemoveAll(n.Data))
 				}

@@ -1,0 +1,85 @@
+package bridge
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/modules/bridge/internal/roles"
+	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+)
+
+// lostWithdrawalsGuide is the procedure for a chain that may have lost a withdrawal which the approvers have signed.
+const lostWithdrawalsGuide = "bridge/INCIDENTS.md#withdrawals-in-lost-blocks"
+
+// CheckRecovery implements [recovery.Guard]. A payment needs K of the N approvers, and each stores a withdrawal's block
+// before it signs. Any N-K+1 of their directories therefore contain every payable withdrawal (PROTOCOL B27).
+func (module) CheckRecovery(plan recovery.Plan) error {
+	if found, err := hasBridges(plan.State); err != nil || !found {
+		return err
+	}
+	if plan.Rollback {
+		return errors.New("this chain has a bridge, and a rollback does not undo its payouts: stop the services that " +
+			"send withdrawals, add `--force bridge`, and then follow " + lostWithdrawalsGuide)
+	}
+	set := plan.State.Approvers()
+	missing, unnamed, err := findApprovers(set, plan)
+	if err != nil {
+		return err
+	}
+	needed, found := len(set.PublicKeys)-set.Quorum+1, len(set.PublicKeys)-len(missing)+unnamed
+	if found >= needed {
+		return nil
+	}
+	addresses := make([]string, len(missing))
+	for i, account := range missing {
+		address, _ := account.EVMAddress()
+		addresses[i] = address.String()
+	}
+	return fmt.Errorf("the bridge may have paid withdrawals from blocks that only its approvers hold, so the data "+
+		"directories of %d of the %d approvers are required, but the sources include %d: stop approvers (%s), copy "+
+		"their directories here, and add `--from DIR` for each (`--force bridge` could pay a withdrawal twice, see %s)",
+		needed, len(set.PublicKeys), found, strings.Join(addresses, ", "), lostWithdrawalsGuide)
+}
+
+func hasBridges(state *statemachine.State) (bool, error) {
+	st, err := ledger.Open(state)
+	if err != nil {
+		return false, err
+	}
+	bridges, err := st.Bridges()
+	return len(bridges) > 0, err
+}
+
+// findApprovers returns the members of set that own none of the plan's directories. unnamed is the number of other
+// directories that do not record an owner, and that could be an approver's. Copies of one directory count once.
+func findApprovers(set chain.SignerSet, plan recovery.Plan) (missing []chain.PublicKey, unnamed int, err error) {
+	missing = slices.Clone(set.PublicKeys)
+	named, candidates := map[[16]byte]bool{}, map[[16]byte]bool{}
+	for _, dir := range plan.Directories {
+		owner, recorded, err := roles.ReadOwner(dir.Name)
+		if err != nil {
+			return nil, 0, err
+		}
+		missing = slices.DeleteFunc(missing, func(account chain.PublicKey) bool { return account.String() == owner })
+		if r := dir.Directory; r != nil {
+			snapshot, errSnapshot := r.UntrustedSnapshot()
+			id, errID := r.DirID()
+			if err := errors.Join(errSnapshot, errID); err != nil {
+				return nil, 0, fmt.Errorf("%s: %w", dir.Name, err)
+			}
+			named[id] = named[id] || recorded
+			candidates[id] = r.Election() == nil && snapshot == 0 // a replica that has executed every block (B13)
+		}
+	}
+	for id, candidate := range candidates {
+		if candidate && !named[id] {
+			unnamed++
+		}
+	}
+	return missing, unnamed, nil
+}
