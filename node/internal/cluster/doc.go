@@ -4,6 +4,7 @@
 //
 //   - [PeerList] tracks which nodes may connect, with their keys and addresses.
 //   - [PeersFile] stores that list outside the data directory, for commands and for a start with an empty disk.
+//   - [FormerAddrs] remembers the addresses of removed machines, which the members keep watching.
 //   - [Membership] adds, promotes and removes members, and transfers leadership.
 //   - [StatusPoller] collects the status of all members for operators.
 //   - [LeaderHistory] records which node was the leader at what time.
@@ -19,5 +20,5 @@
 //   - [ReplicaTracker] remembers which code versions the replicas have reported.
 //   - [BackupTracker] tracks the last backup, and which blocks must not be pruned before the next backup.
 //
-// Only [PeersFile] and the record in [BackupTracker] are persisted.
+// Only [PeersFile], [FormerAddrs] and the record in [BackupTracker] are persisted.
 package cluster

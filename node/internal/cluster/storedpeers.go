@@ -75,6 +75,19 @@ func (s StoredPeers) Find(id string) (StoredPeer, bool) {
 	return StoredPeer{}, false
 }
 
+// Admits reports whether s admits node id with the given key.
+func (s StoredPeers) Admits(id string, key block.Key) bool {
+	x, found := s.Find(id)
+	return found && !x.Removed && x.Key == key
+}
+
+// Uses reports whether addr is the admitted or the last known address of a node that s admits.
+func (s StoredPeers) Uses(addr string) bool {
+	return slices.ContainsFunc(s.Peers, func(x StoredPeer) bool {
+		return !x.Removed && (isSameAddr(x.Peer, addr) || isSameAddr(x.Admitted, addr))
+	})
+}
+
 // withAddresses returns a copy of s that reuses the last known addresses from earlier, for each node whose key and
 // configured addresses have not changed. A config file that has merely adopted the last known address is no change.
 func (s StoredPeers) withAddresses(earlier StoredPeers) StoredPeers {
@@ -148,25 +161,33 @@ func (f PeersFile) Path() string { return filepath.Join(f.Dir, f.ID+".peers.json
 
 // Read returns the content of the file, or the zero value if there is no file.
 func (f PeersFile) Read() (s StoredPeers, err error) {
-	if f.Dir == "" {
-		return s, nil
-	}
-	raw, err := blockstore.ReadFile(f.Disk, f.Path())
-	if errors.Is(err, os.ErrNotExist) {
-		return s, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(raw, &s)
-	}
-	if err != nil {
-		return s, fmt.Errorf("%s is unreadable; delete it so that the node recreates it: %w", f.Path(), err)
-	}
-	return s, nil
+	err = f.readJSON(f.Path(), &s)
+	return s, err
 }
 
-func (f PeersFile) write(s StoredPeers) error {
-	text, _ := json.MarshalIndent(s, "", "  ") // cannot fail for this type
-	return blockstore.ReplaceFile(f.Disk, f.Path(), string(text)+"\n")
+// readJSON decodes the file at path into value. It leaves value alone if there is no file.
+func (f PeersFile) readJSON(path string, value any) error {
+	if f.Dir == "" {
+		return nil
+	}
+	raw, err := blockstore.ReadFile(f.Disk, path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = json.Unmarshal(raw, value)
+	}
+	if err != nil {
+		return fmt.Errorf("%s is unreadable; delete it so that the node recreates it: %w", path, err)
+	}
+	return nil
+}
+
+func (f PeersFile) write(s StoredPeers) error { return f.writeJSON(f.Path(), s) }
+
+func (f PeersFile) writeJSON(path string, value any) error {
+	text, _ := json.MarshalIndent(value, "", "  ") // cannot fail for these types
+	return blockstore.ReplaceFile(f.Disk, path, string(text)+"\n")
 }
 
 // Latest returns the peers of the latest configuration that the node has stored, either in the peers file or, if the
@@ -187,9 +208,9 @@ func (f PeersFile) Latest(dataDir string, configured []peer.Peer) (StoredPeers, 
 	return s, r.Close()
 }
 
-// Persist keeps the peers file up to date until ctx is canceled. It writes a new configuration immediately, and checks
-// for changed addresses about once per second.
-func (p *PeerList) Persist(ctx context.Context, file PeersFile) {
+// Persist keeps the peers file and former up to date until ctx is canceled. It writes a new configuration immediately,
+// and checks for changed addresses about once per second.
+func (p *PeerList) Persist(ctx context.Context, file PeersFile, former *FormerAddrs) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	written := p.stored
@@ -200,10 +221,15 @@ func (p *PeerList) Persist(ctx context.Context, file PeersFile) {
 		case <-ctx.Done():
 		}
 		now := p.currentPeers(written)
-		if now.Version.Ver == 0 || reflect.DeepEqual(now, written) {
+		if now.Version.Ver == 0 {
 			continue
 		}
-		err := file.write(now)
+		// The former addresses come first, because the new peers file no longer contains them.
+		former.update(written, now, p.Configured())
+		err := former.save()
+		if err == nil && !reflect.DeepEqual(now, written) {
+			err = file.write(now)
+		}
 		if err == nil {
 			written = now
 		} else if !failed {

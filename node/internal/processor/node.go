@@ -199,7 +199,7 @@ func (n *Node) Run(ctx context.Context) error {
 	n.recorder.RecordStart(n.cfg.Version)
 	n.fullNode.Go(func(ctx context.Context) { n.journal.Run(ctx, n.log) })
 	n.fullNode.Go(func(context.Context) { n.marker.Run(n.raft) })
-	n.fullNode.Go(func(ctx context.Context) { n.peers.Persist(ctx, n.cfg.PeersFile()) })
+	n.fullNode.Go(func(ctx context.Context) { n.peers.Persist(ctx, n.cfg.PeersFile(), n.agent.FormerAddrs()) })
 	n.fullNode.StartTasks(ctx)
 	n.fullNode.Go(n.engine.Run, n.submit.Run, n.peerStatus.Run, n.health.Run, n.genesisCheck.Run, n.upgrades.Run,
 		n.upgradeProposer.Run, n.rotation.Run, n.watchSplitBrain, n.recorder.Run, n.prober.Run,

@@ -15,6 +15,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/archive"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/pkg/netutil"
@@ -150,7 +151,7 @@ func (c *client) call(ctx context.Context, addr string, q request) (a response, 
 // exchangeStatus sends our status own, which may be nil, to the node at addr and returns its reply.
 func (c *client) exchangeStatus(ctx context.Context, addr string, own *NodeStatus) Reply {
 	a, err := c.call(ctx, addr, request{Op: opStatus, Status: own})
-	r := Reply{Addr: addr, Listening: !errors.Is(err, errUnreachable)}
+	r := Reply{Addr: addr, Listening: !errors.Is(err, errUnreachable), stranger: peer.IsOtherService(err)}
 	switch {
 	case err != nil:
 		r.Error = err.Error()
@@ -172,20 +173,24 @@ type Reply struct {
 	// Listening is set if something accepts connections at the address.
 	Listening bool `json:"listening"`
 
-	brief *NodeStatus // set instead of Status if the nodes share no valid processor key
+	brief    *NodeStatus // set instead of Status if the nodes share no valid processor key
+	stranger bool        // the process at the address is not a node of this chain
+	former   bool        // no current member is known to use the address; see [NodeStatus.Former]
 }
 
 // anyStatus returns the full status if there is one, otherwise the brief status, or nil if the node sent neither.
 func (r *Reply) anyStatus() *NodeStatus { return cmp.Or(r.Status, r.brief) }
 
-// queryAll requests the status of every address in own.Addresses, and then of any further addresses found in the
-// responses. It does not send our own status, so it changes nothing on those nodes.
-func (c *client) queryAll(ctx context.Context, own *NodeStatus) (all []Reply) {
+// queryAll requests the status of every address that own knows, and then of any further addresses found in the
+// responses. It does not send our own status, so it changes nothing on those nodes. It omits the former addresses at
+// which no node of this chain responds.
+func (c *client) queryAll(ctx context.Context, own *NodeStatus) []Reply {
+	var all []Reply
 	asked := []string{own.PeerAddr}
-	for known := own.Addresses; ; {
+	for known := own.allAddresses(); ; {
 		next := slices.DeleteFunc(union(known), func(addr string) bool { return slices.Contains(asked, addr) })
 		if len(next) == 0 {
-			return all
+			break
 		}
 		replies := make([]Reply, len(next))
 		var requests sync.WaitGroup
@@ -193,14 +198,36 @@ func (c *client) queryAll(ctx context.Context, own *NodeStatus) (all []Reply) {
 			requests.Go(func() { replies[i] = c.exchangeStatus(ctx, addr, nil) })
 		}
 		requests.Wait()
-		for _, r := range replies {
-			if r.Status != nil {
-				known = union(known, r.Status.Addresses)
-			}
+		for _, s := range statusesOf(replies) {
+			known = union(known, s.allAddresses())
 		}
 		asked = append(asked, next...)
 		all = append(all, replies...)
 	}
+	// A replaced machine has the ID of its successor, so it must come after the successor.
+	var current, former []Reply
+	others := statusesOf(all)
+	for _, r := range all {
+		if r.former = isFormer(r.Addr, own, others); !r.former {
+			current = append(current, r)
+		} else if r.anyStatus() != nil {
+			former = append(former, r)
+		}
+	}
+	return append(current, former...)
+}
+
+// isFormer reports whether the cluster has given up addr. That is not the case if this node still uses the address.
+// Nor is it if another node does, unless a node with a later configuration lists the address as former: a removed
+// machine that is still running knows only the addresses of its own time.
+func isFormer(addr string, own *NodeStatus, others []*NodeStatus) bool {
+	usedSince := func(s *NodeStatus) bool {
+		return slices.ContainsFunc(others, func(user *NodeStatus) bool {
+			return slices.Contains(user.Addresses, addr) && user.Members.Version.Compare(s.Members.Version) >= 0
+		})
+	}
+	givenUp := func(s *NodeStatus) bool { return cluster.ContainsAddr(s.Former, addr) && !usedSince(s) }
+	return !slices.Contains(own.Addresses, addr) && (givenUp(own) || slices.ContainsFunc(others, givenUp))
 }
 
 // chainSource provides the blocks of a chain. It is implemented by [remoteChain] and [localChain].

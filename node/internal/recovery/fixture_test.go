@@ -219,6 +219,10 @@ func (f *fixture) ServeConn(ctx context.Context, conn net.Conn, _ block.Key) {
 
 func (f *fixture) startAgent() *Agent {
 	f.start()
+	return f.openAgent()
+}
+
+func (f *fixture) openAgent() *Agent {
 	a, err := NewAgent(f.a, storetest.Open(f.t, f.a.Disk), nil)
 	must(f.t, err)
 	return a

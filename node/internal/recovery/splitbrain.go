@@ -45,6 +45,9 @@ func (a *Agent) observePeer(own, other *NodeStatus) bool {
 	if !own.inCluster() || !other.inCluster() {
 		return false
 	}
+	if !foreign && own.Members.Admits(other.ID, block.Key(other.Key)) {
+		a.former.Offer(other.Former)
+	}
 	var f classification
 	if foreign {
 		f = classifyCluster(a.recentStatuses(other.Cluster), func(tip Ref) bool { return a.hasBlock(own, tip) })

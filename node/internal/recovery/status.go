@@ -48,6 +48,9 @@ type NodeStatus struct {
 	Members cluster.StoredPeers `json:"members,omitzero"`
 	// Addresses lists the peer addresses of all nodes known to this node.
 	Addresses []string `json:"addresses,omitempty"`
+	// Former lists the addresses that the node's cluster has given up. They are polled too, but unlike Addresses, they
+	// may belong to strangers by now.
+	Former []cluster.FormerAddr `json:"former_addresses,omitempty"`
 
 	Genesis block.Hash `json:"genesis,omitzero"`
 	// Base is the lowest height from which all blocks are stored.
@@ -207,8 +210,24 @@ func (c *Config) fillStatus(s *NodeStatus) {
 	s.Node = c.self()
 	s.Waiting = s.haltReason()
 	for _, p := range c.Peer.Peers {
-		s.Addresses = union(s.Addresses, []string{p.Addr})
+		s.addHint(p.Addr)
 	}
+}
+
+// addHint adds an address that may be outdated to s.Addresses, unless the cluster is known to have given it up.
+func (s *NodeStatus) addHint(addr string) {
+	if !cluster.ContainsAddr(s.Former, addr) {
+		s.Addresses = union(s.Addresses, []string{addr})
+	}
+}
+
+// allAddresses returns s.Addresses and the former addresses.
+func (s *NodeStatus) allAddresses() []string {
+	addrs := slices.Clone(s.Addresses)
+	for _, x := range s.Former {
+		addrs = append(addrs, x.Addr)
+	}
+	return union(addrs)
 }
 
 // peerAddrs returns the peer addresses of the nodes that are not removed.

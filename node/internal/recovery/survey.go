@@ -153,7 +153,7 @@ func (a *Agent) checkNoLiveCluster(replies []Reply, o *Options) error {
 		case s != nil && hasMajority(clusters[s.Cluster], mayVote):
 			return fmt.Errorf("%w: %.64q at %s belongs to a cluster in which a majority of the voters is running: "+
 				"run `status` there", ErrRefused, s.ID, r.Addr)
-		case s != nil || !r.Listening || o.Force.Listener:
+		case s != nil || !r.Listening || r.former || o.Force.Listener:
 		case r.brief == nil:
 			return fmt.Errorf("%w: a process is listening at %s but does not respond (%s): stop that process (see "+
 				"operating/troubleshooting.md#refused-commands)",

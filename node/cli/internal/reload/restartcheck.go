@@ -75,7 +75,7 @@ func (r *Reloader) metaFiles() []string {
 	}
 	node := processor.NewConfig(&r.files)
 	ring := node.KeyRing()
-	return []string{ring.Path(), node.PeersFile().Path()}
+	return []string{ring.Path(), node.PeersFile().Path(), node.PeersFile().FormerPath()}
 }
 
 // checkRestart runs the read-only steps of a start with the config cfg, against the chain of the running node n.

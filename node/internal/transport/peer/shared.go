@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -125,6 +126,16 @@ func (p *SharedProtocol) Client(raw net.Conn) *tls.Conn {
 		return &chosen.Certificates[0], nil
 	}
 	return tls.Client(raw, c)
+}
+
+// IsOtherService reports whether err, from the handshake of a [SharedProtocol.Client], proves that the server is not a
+// node with the same protocol and salt. A timeout or a broken connection proves nothing.
+func IsOtherService(err error) bool {
+	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
+	_, otherProtocol := errors.AsType[refusedError](err)
+	op, ok := errors.AsType[*net.OpError](err)
+	alert := ok && op.Op == "remote error"
+	return notTLS || otherProtocol || alert || errors.Is(err, errWrongKey)
 }
 
 // Secret returns the public key of the secret that both sides of the connection have proved they hold, or zero if they
