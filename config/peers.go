@@ -37,13 +37,18 @@ func ResizeElection(e Election, peers int) Election {
 // SetPeers atomically replaces peers in the config file at path, and adjusts election.expect and election.max_voters
 // as [ResizeElection] does. It returns an error if an environment variable overrides peers. It also refuses a list of
 // one, with which a node would bootstrap a cluster without asking any other node (PROTOCOL R26.8).
-func (p Program) SetPeers(path string, peers []Peer) error {
+//
+// old is the list from which the caller has derived peers. SetPeers fails if another command has changed it since.
+func (p Program) SetPeers(path string, old, peers []Peer) error {
 	if len(peers) < 2 {
 		return errors.New("the list of peers would contain only this node")
 	}
 	return p.Edit(path, func(c *Config) error {
 		if name := EnvName("peers"); c.service.getenv(name) != "" {
 			return fmt.Errorf("the environment variable %s overrides the file", name)
+		}
+		if len(c.ChangedPeers(old)) > 0 {
+			return errors.New("another command has just changed peers")
 		}
 		InheritSizes(&c.Election, c.Election.WithDefaults(len(c.Peers)), len(peers))
 		c.Peers = peers

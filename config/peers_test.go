@@ -17,17 +17,18 @@ func TestSetPeers(t *testing.T) {
 	for i := 1; i < 7; i++ {
 		peers = append(peers, testPeer(i, NewKey()))
 	}
-	running := first.Election
+	running, old := first.Election, first.Peers
 	for _, step := range []struct{ peers, expect, maxVoters int }{
 		{2, 2, 2}, {3, 2, 5}, {5, 3, 5}, {7, 4, 7}, {3, 3, 7}, {2, 2, 7},
 	} {
-		if err := baton.SetPeers(file, peers[:step.peers]); err != nil {
+		if err := baton.SetPeers(file, old, peers[:step.peers]); err != nil {
 			t.Fatal(err)
 		}
 		c, err := baton.Load(file)
 		if err != nil {
 			t.Fatal(err)
 		}
+		old = c.Peers
 		if len(c.Peers) != step.peers || c.Election.Expect != step.expect || c.Election.MaxVoters != step.maxVoters {
 			t.Errorf("got %d peers and %+v, want %+v", len(c.Peers), c.Election, step)
 		}
@@ -36,10 +37,14 @@ func TestSetPeers(t *testing.T) {
 		}
 	}
 
+	if err := baton.SetPeers(file, peers[:3], peers[:5]); err == nil {
+		t.Error("a list that was derived from an outdated list was written")
+	}
+
 	t.Setenv("BATON_ELECTION_MAX_VOTERS", "1") // makes a list of one valid
 	t.Setenv("BATON_ELECTION_EXPECT", "1")
 	before := contentOf(t, file)
-	if err := baton.SetPeers(file, peers[:1]); err == nil || !bytes.Equal(before, contentOf(t, file)) {
+	if err := baton.SetPeers(file, old, peers[:1]); err == nil || !bytes.Equal(before, contentOf(t, file)) {
 		t.Errorf("a list of one was written: %v", err)
 	}
 }

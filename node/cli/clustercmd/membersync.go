@@ -13,36 +13,45 @@ import (
 
 func newMemberSyncCmd(p *cmdutil.Program) *cobra.Command {
 	var (
-		local  = operator.Node{Binary: &p.Binary}
-		asJSON bool
+		local             = operator.Node{Binary: &p.Binary, Timeout: time.Minute}
+		asJSON, scheduled bool
 	)
 	cmd := &cobra.Command{
 		Use: "sync", Short: "Write the current members to this node's config", Args: cobra.NoArgs,
 		Long: "sync updates the files that a node needs after it has lost data_dir and meta_dir. It writes the\n" +
 			"current members to peers, and adjusts election.expect and election.max_voters. It also records in\n" +
 			"the processor key file that the chain has started, so that the node never starts it again.\n\n" +
-			"The commands that change the membership do this on their own node. Run sync on every other member\n" +
-			"afterwards. It does not change the cluster, needs no restart, and is safe to repeat. It never\n" +
-			"lowers election.max_voters, and leaves peers alone if this node is the only member.\n\n" +
+			"baton.service has sync run every minute, with --scheduled. If you start the nodes in another way,\n" +
+			"schedule it yourself. It does not change the cluster, and needs no restart. It never lowers\n" +
+			"election.max_voters, and leaves peers alone if this node is the only member. It drops a removed\n" +
+			"machine only once the node has stored its address, which the members keep watching.\n\n" +
 			"If a file is not writable, or BATON_PEERS is set, sync prints a warning with the values to set,\n" +
 			"and still succeeds.",
 		Example: "  baton member sync --config /etc/baton/config.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			res, err := local.Sync()
+			sync := local.Sync
+			if scheduled {
+				sync = func() (*operator.SyncResult, error) { return local.SyncScheduled(cmd.Context()) }
+			}
+			res, err := sync()
 			if err != nil {
 				return err
 			}
-			text := "nothing changed"
+			var text string
 			if len(res.Changed) > 0 {
-				text = "updated " + strings.Join(res.Changed, ", ")
+				text = "updated " + strings.Join(res.Changed, ", ") + "\n"
+			} else if !scheduled {
+				text = "nothing changed\n"
 			}
-			err = output.Result(cmd, asJSON, res, "%s\n", text)
+			err = output.Result(cmd, asJSON, res, "%s", text)
 			output.Remark(cmd, "%s", output.Lines("warning: ", res.Warnings))
 			return err
 		},
 	}
 	cmdutil.AddConfigFlag(cmd, &local.ConfigFile)
 	cmdutil.AddJSONFlag(cmd, &asJSON)
+	cmd.Flags().BoolVar(&scheduled, "scheduled", false,
+		"keep addresses that were edited by hand, and do nothing unless the node is a running member")
 	return cmd
 }
 

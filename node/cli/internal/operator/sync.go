@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,24 +37,59 @@ type SyncResult struct {
 // its config file. It works whether or not the node is running, and returns an error if the node is not a member of a
 // cluster. A file that cannot be written causes only a warning.
 func (n *Node) Sync() (*SyncResult, error) {
-	cfg, err := n.Binary.Load(n.ConfigFile)
+	cfg, stored, err := n.loadMember()
 	if err != nil {
 		return nil, err
-	}
-	if cfg.IsReplica() {
-		return nil, errReplica
-	}
-	stored, err := readStoredPeers(cfg)
-	if err != nil {
-		return nil, err
-	}
-	if !hasFormed(cfg, stored) {
-		return nil, fmt.Errorf("%s %w: see `%s status`", cfg.ID, errNotJoined, n.Binary.Program)
 	}
 	res := &SyncResult{Changed: []string{}, Warnings: []string{}}
 	n.markKey(cfg, res)
-	n.updatePeers(cfg, stored, res)
+	n.updatePeers(cfg, stored, func(config.Peer, cluster.StoredPeer) bool { return true }, res)
 	return res, nil
+}
+
+// SyncScheduled is like [Node.Sync], but is safe to run unattended. It does nothing on a replica, or on a node that is
+// stopped or has not joined, because an operator may be preparing that node's files.
+//
+// It also keeps the addresses that an operator has edited. It replaces a member's address only if the cluster has given
+// up that address, and the member is alive at its new address.
+func (n *Node) SyncScheduled(ctx context.Context) (*SyncResult, error) {
+	res := &SyncResult{Changed: []string{}, Warnings: []string{}}
+	cfg, stored, err := n.loadMember()
+	var status api.Status
+	if err == nil {
+		err = n.Call(ctx, http.MethodGet, "/status", nil, &status)
+	}
+	if errors.Is(err, errReplica) || errors.Is(err, errNotJoined) || errors.Is(err, admin.ErrNoNode) {
+		return res, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	former := readFormerAddrs(cfg)
+	hasMoved := func(listed config.Peer, x cluster.StoredPeer) bool {
+		return cluster.ContainsAddr(former, listed.Addr) && slices.ContainsFunc(status.Members, func(m api.Member) bool {
+			return m.ID == x.ID && m.Alive && m.Addr == x.Peer
+		})
+	}
+	n.markKey(cfg, res)
+	if status.Leader != "" { // otherwise the stored members may be older than the config
+		n.updatePeers(cfg, stored, hasMoved, res)
+	}
+	return res, nil
+}
+
+// loadMember returns the config and the stored members of a processor that has joined a cluster.
+func (n *Node) loadMember() (cfg *config.Config, stored cluster.StoredPeers, err error) {
+	if cfg, err = n.Binary.Load(n.ConfigFile); err != nil {
+		return nil, stored, err
+	}
+	if cfg.IsReplica() {
+		return nil, stored, errReplica
+	}
+	if stored, err = readStoredPeers(cfg); err == nil && !hasFormed(cfg, stored) {
+		err = fmt.Errorf("%s %w: see `%s status`", cfg.ID, errNotJoined, n.Binary.Program)
+	}
+	return cfg, stored, err
 }
 
 // SyncAfterChange is like [Node.Sync], but first gives the node time to store the latest membership change. That change
@@ -107,12 +143,34 @@ func (n *Node) markKey(cfg *config.Config, res *SyncResult) {
 	}
 }
 
-func (n *Node) updatePeers(cfg *config.Config, stored cluster.StoredPeers, res *SyncResult) {
+// updatePeers writes the members in stored to the config file. mayMove decides whether the stored address of a member
+// replaces the address that the file lists for it.
+func (n *Node) updatePeers(
+	cfg *config.Config, stored cluster.StoredPeers, mayMove func(config.Peer, cluster.StoredPeer) bool, res *SyncResult,
+) {
 	members, changed := comparePeers(cfg, stored)
 	if len(changed) == 0 {
 		return
 	}
-	if err := n.Binary.SetPeers(n.ConfigFile, members); err != nil {
+	former := readFormerAddrs(cfg)
+	for _, listed := range cfg.Peers {
+		i := slices.IndexFunc(members, func(p config.Peer) bool {
+			return p.ID == listed.ID && strings.EqualFold(p.PublicKey, listed.PublicKey)
+		})
+		switch x, _ := stored.Find(listed.ID); {
+		case i >= 0 && !mayMove(listed, x):
+			members[i].Addr = listed.Addr
+		case i < 0 && !stored.Uses(listed.Addr) && !cluster.ContainsAddr(former, listed.Addr):
+			// The config file may be the only record of that machine, which could be recovered beside the cluster (F1).
+			res.Warnings = append(res.Warnings, fmt.Sprintf("peers in %s stays outdated until the node has stored the "+
+				"old address of %s, %s, to keep watching it: restart the node", n.ConfigFile, listed.ID, listed.Addr))
+			return
+		}
+	}
+	if len(cfg.ChangedPeers(members)) == 0 {
+		return
+	}
+	if err := n.Binary.SetPeers(n.ConfigFile, cfg.Peers, members); err != nil {
 		list, _ := json.Marshal(members) // cannot fail for strings
 		sizes := config.ResizeElection(cfg.Election, len(members))
 		res.Warnings = append(res.Warnings, fmt.Sprintf("cannot update peers in %s (%s): set election.expect to %d, "+
@@ -180,4 +238,15 @@ func hasFormed(cfg *config.Config, stored cluster.StoredPeers) bool {
 func readStoredPeers(cfg *config.Config) (cluster.StoredPeers, error) {
 	like := processor.NewConfig(&config.Node{Config: cfg})
 	return like.PeersFile().Read()
+}
+
+// readFormerAddrs returns the former addresses that the node has stored in meta_dir. An unreadable file counts as
+// empty, so that no address is dropped.
+func readFormerAddrs(cfg *config.Config) []cluster.FormerAddr {
+	like := processor.NewConfig(&config.Node{Config: cfg})
+	former, err := like.PeersFile().ReadFormer()
+	if err != nil {
+		return nil
+	}
+	return former.List()
 }
