@@ -178,6 +178,9 @@ func (e *Executor) Build(
 	}
 	a := &blockBuilder{executor: e, execution: r, spec: spec, budget: newBlockBudget(spec, header)}
 	a.format = newBlockBudget(BuildSpec{}, header)
+	if spec.TimerDebt != nil {
+		a.debt = *spec.TimerDebt
+	}
 	r.overlay.preload(len(candidates), func(i int) *Tx { return candidates[i] }, spec.Meter)
 	r.overlay.reserve(len(candidates))
 	results := make([]TxResult, len(candidates))
@@ -237,11 +240,13 @@ type blockBuilder struct {
 	budget         blockBudget
 	format         blockBudget // room that the block format leaves after scheduled messages; caps left
 	txs            []*block.Tx
-	growthBytes    int       // bytes that withinGrowthLimit has approved for this block
-	undoneAccesses int       // state accesses by scheduled messages that withinGrowthLimit refused
-	newDebt        TimerDebt // debt for the messages that this block's client transactions have scheduled
+	growthBytes    int // bytes that withinGrowthLimit has approved for this block
+	undoneAccesses int // state accesses by scheduled messages that withinGrowthLimit refused
 	closed         bool
 
+	debt     TimerDebt                // read it with timerDebt, which applies the repayments
+	repaid   int                      // the block's scheduled messages that debt accounts for
+	newDebt  int                      // debt for the messages that this block's client transactions have scheduled
 	deferred map[chain.PublicKey]bool // accounts whose next transaction waits for the [TimerDebt]
 }
 
@@ -288,10 +293,9 @@ func (b *blockBuilder) add(index int, tx *Tx) (TxResult, error) {
 	if tx.Size() > b.budget.bytes || b.budget.txs == 0 {
 		return b.blockFullResult(), nil
 	}
-	if tx.WasDeferred() { // it would probably schedule messages again, so do not execute it in vain
-		if deferred, err := b.maybeDefer(tx); deferred || err != nil {
-			return TxResult{Outcome: OutcomeBlockFull}, err
-		}
+	// A deferred transaction would probably schedule as many messages again, so do not execute it in vain.
+	if deferred, err := b.maybeDefer(tx, int(tx.deferredTimers.Load())); deferred || err != nil {
+		return TxResult{Outcome: OutcomeBlockFull}, err
 	}
 	if err := b.notifyWatch(tx, tx.Types); err != nil {
 		return TxResult{}, err
@@ -310,17 +314,15 @@ func (b *blockBuilder) add(index int, tx *Tx) (TxResult, error) {
 		return TxResult{Outcome: OutcomeRejected, Err: fault}, nil
 	}
 	scheduled := b.execution.overlay.scheduled - scheduledBefore
-	if scheduled > 0 {
-		if deferred, err := b.maybeDefer(tx); deferred || err != nil {
-			b.execution.rollbackTx()
-			return TxResult{Outcome: OutcomeBlockFull}, err
-		}
+	if deferred, err := b.maybeDefer(tx, scheduled); deferred || err != nil {
+		b.execution.rollbackTx()
+		return TxResult{Outcome: OutcomeBlockFull}, err
 	}
 	if !tx.messages[0].privileged && !b.withinGrowthLimit(tx) {
 		b.execution.rollbackTx()
 		return TxResult{Outcome: OutcomeRejected, Err: txErrorf(GrowthLimit, "%s", GrowthLimit)}, nil
 	}
-	b.newDebt += TimerDebt(scheduled * debtPerTimer)
+	b.chargeTimers(tx, scheduled)
 	if len(loads.used) > 0 {
 		return b.appendWithResponses(tx)
 	}

@@ -130,6 +130,95 @@ func TestBacklogDoesNotLockOutClients(t *testing.T) {
 	}
 }
 
+// sweep is a scheduled message that uses up a block's state accesses, and then schedules itself again.
+type sweep struct{}
+
+// newSweptChain returns a chain on which messages are always overdue, and only one runs per block. Its user has just
+// scheduled imported messages for next month.
+func newSweptChain(t *testing.T, imported uint64) *timedChain {
+	t.Helper()
+	type startSweeps struct{}
+	const sweeps = 8
+	rows := chain.NewMap[string, string]("rows")
+	l := newTimedChain(t, newSpawnerApp("a", chain.Uses(rows),
+		chain.OnAdmit(func(*chain.Context, chain.TxInfo) error { return nil }),
+		chain.On("start", func(ctx *chain.Context, _ startSweeps) (err error) {
+			for i := 0; i < sweeps && err == nil; i++ {
+				_, err = ctx.Schedule(ctx.Time(), sweep{})
+			}
+			return err
+		}),
+		chain.OnTime("sweep", func(ctx *chain.Context, m sweep) error {
+			for range maxTimerAccesses / 2 {
+				if _, _, err := rows.Get(ctx, "absent"); err != nil {
+					return err
+				}
+			}
+			_, err := ctx.Schedule(ctx.Time(), m)
+			return err
+		})))
+	l.send(startSweeps{})
+	l.spec.TimerDebt = new(TimerDebt)
+	if !l.offer(seed{In: 30 * dayMs, Count: imported}) || l.overdue() == 0 {
+		t.Fatalf("want the import to be included while messages are overdue, of which there are %d", l.overdue())
+	}
+	return l
+}
+
+// txOf returns the next transaction of another account.
+func (l *timedChain) txOf(user wallet, m seed) *Tx {
+	l.t.Helper()
+	own := l.user
+	defer func() { l.user = own }()
+	l.user = user
+	return l.tx(m)
+}
+
+// One account schedules 5,000 messages, and tries to schedule as many again. Another account waits only for its own
+// messages, whereas the first account has to repay its debt.
+func TestDebtFallsOnItsCause(t *testing.T) {
+	const imported = 5000
+	l := newSweptChain(t, imported)
+	debtorTxs := []*Tx{l.tx(seed{In: dayMs, Count: imported}), l.tx(seed{In: dayMs, Count: 1})} // with the same nonce
+	for _, timers := range []int{1, 3, 1} {
+		tx := l.txOf(newWallets(2)[1], seed{In: dayMs, Count: uint64(timers)})
+		for blocks, limit := 1, timers*debtPerTimer*creditPerDebt; ; blocks++ {
+			_, results := l.after(chain.StepPause, append(debtorTxs, tx)...)
+			if results[0].Outcome != OutcomeBlockFull || results[1].Outcome != OutcomeBlockFull {
+				t.Fatalf("got %+v, want the debtor to wait", results)
+			}
+			if results[2].Outcome == OutcomeIncluded {
+				break
+			}
+			if blocks == limit {
+				t.Fatalf("%d messages of another account still wait after %d blocks: %+v", timers, blocks, results[2])
+			}
+		}
+	}
+}
+
+// Accounts are free, so a client can overtake with a new account in every block. That must neither outrun the chain nor
+// starve a large transaction.
+func TestOvertakingLeavesHalfOfTheRepayments(t *testing.T) {
+	const imported = 10
+	const limit = 2*imported*debtPerTimer + 1 // in blocks, each of which runs one message
+	l := newSweptChain(t, imported)
+	large, overtaken := l.tx(seed{In: dayMs, Count: imported}), 0
+	for _, user := range newWallets(1 + limit)[1:] {
+		_, results := l.after(chain.StepPause, large, l.txOf(user, seed{In: dayMs, Count: 1}))
+		if results[0].Outcome == OutcomeIncluded {
+			if overtaken == 0 {
+				t.Error("no transaction overtook the large transaction")
+			}
+			return
+		}
+		if results[1].Outcome == OutcomeIncluded {
+			overtaken++
+		}
+	}
+	t.Errorf("the large transaction still waits after %d blocks, in which %d others overtook it", limit, overtaken)
+}
+
 func TestDebtDelaysOnlyTransactionsThatSchedule(t *testing.T) {
 	l := newTimedChain(t, newSpawnerApp("a"))
 	l.spec.TimerDebt = new(TimerDebt)

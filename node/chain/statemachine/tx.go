@@ -57,9 +57,9 @@ type Tx struct {
 	hasGenesisHash bool       // the payload includes the genesis hash
 	code           *appCode   // the App that decoded the messages
 	messages       []txMessage
-	executed       atomic.Bool // messages has been passed to an App, which may have modified it
-	deferred       atomic.Bool // see [Tx.WasDeferred]
-	fault          *TxError    // if set, messages is a placeholder, and every execution fails with this error
+	executed       atomic.Bool  // messages has been passed to an App, which may have modified it
+	deferredTimers atomic.Int64 // messages that it scheduled when it was last deferred; see [Tx.WasDeferred]
+	fault          *TxError     // if set, messages is a placeholder, and every execution fails with this error
 }
 
 // Raw returns the transaction as it was sent.

@@ -225,12 +225,12 @@ func TestDeferredClientsTakeTurns(t *testing.T) {
 			txs = append(txs, c.hold(1, nonce, batch))
 		}
 		c.submitAll(greedy, api.WaitAccepted, txs...)
-		c.submitAll(busy, api.WaitAccepted, append(c.payments(4), c.hold(2, 0, 1))...)
+		c.submitAll(busy, api.WaitAccepted, append(c.payments(4), c.hold(2, 0, batch+1))...) // too large to overtake
 		for c.holdCounts(leader).Created%batch == 0 {
 			c.submitAll(busy, api.WaitAccepted, c.payments(4)...)
 			time.Sleep(pollInterval)
 		}
-		n := (c.holdCounts(leader).Created - backlog) / batch
+		n := (c.holdCounts(leader).Created-backlog)/batch - 1
 		t.Logf("the busy client's hold waited for %d of the greedy client's %d transactions", n, greedyTxs)
 		if n > greedyTxs/2 {
 			t.Errorf("want at most %d", greedyTxs/2)

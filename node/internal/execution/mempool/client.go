@@ -1,6 +1,7 @@
 package mempool
 
 import (
+	"cmp"
 	"container/heap"
 	"container/list"
 	"maps"
@@ -97,28 +98,34 @@ func (p *Pool) reorder(c *client) {
 	}
 }
 
-// giveTurn reorders the taken transactions so that clients take turns to schedule messages (PROTOCOL W6). Of the
-// clients with a deferred transaction, the client whose last turn is the oldest goes first. The fair queue alone would
-// always prefer a client that only schedules messages to a client that also sends other transactions.
+// giveTurn reorders the taken transactions so that clients take turns to schedule messages (PROTOCOL W6). Each client
+// with a deferred transaction moves one transaction to the front, starting with the client whose last turn is the
+// oldest. The fair queue alone would always prefer a client that only schedules messages to a client that also sends
+// other transactions.
 func (p *Pool) giveTurn(txs []*statemachine.Tx) {
-	var next *entry
+	var turns []*entry
+	waiting := map[*client]bool{}
 	for _, tx := range txs {
 		if !tx.WasDeferred() {
 			continue
 		}
-		if e := p.entries[tx.Hash()]; next == nil || e.client.lastTurn < next.client.lastTurn {
-			next = e
+		if e := p.entries[tx.Hash()]; !waiting[e.client] {
+			waiting[e.client] = true
+			turns = append(turns, e)
 		}
 	}
-	if next == nil {
-		return
+	slices.SortStableFunc(turns, func(a, b *entry) int { return cmp.Compare(a.client.lastTurn, b.client.lastTurn) })
+	for _, e := range turns[:min(len(turns), maxTurns)] {
+		// Move the account's first transaction, so that its nonces stay in order.
+		i := slices.IndexFunc(txs, func(tx *statemachine.Tx) bool { return tx.Sender() == e.tx.Sender() })
+		first := txs[i]
+		copy(txs[1:], txs[:i])
+		txs[0], txs = first, txs[1:]
 	}
-	// Move the account's first transaction, so that its nonces stay in order.
-	i := slices.IndexFunc(txs, func(tx *statemachine.Tx) bool { return tx.Sender() == next.tx.Sender() })
-	first := txs[i]
-	copy(txs[1:], txs[:i])
-	txs[0] = first
 }
+
+// maxTurns limits the number of transactions that giveTurn moves, because each move takes linear time.
+const maxTurns = 16
 
 // Charge bills clients for the time spent executing their transactions, which must still be taken. work[i] is the
 // execution time of txs[i]. It covers every transaction that the block builder tried, whether or not it was included.

@@ -39,7 +39,7 @@
 // Anyone can create accounts for free, so capacity is shared fairly between clients rather than accounts (PROTOCOL
 // S2). The client that has caused the least work goes next. Its accounts are served round-robin, one transaction at a
 // time, and each account's transactions are ordered by nonce. Transactions that did not fit in a block go ahead of the
-// same client's other transactions. Clients also take turns to put one deferred transaction first; see
+// same client's other transactions. Clients also take turns with their deferred transactions; see
 // [statemachine.Tx.WasDeferred].
 //
 // # Limits
