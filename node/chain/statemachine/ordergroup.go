@@ -1,7 +1,9 @@
 package statemachine
 
 import (
+	"bytes"
 	"crypto/sha256"
+	"encoding/hex"
 	"slices"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -14,10 +16,31 @@ const mixedTypes = ""
 // groupID identifies an order group: the keyed transactions of t's account that contain a message of type typ, in the
 // given chain version. A leader that has crashed or hung on several orders of a group refuses the whole group, because
 // a backlog would otherwise crash it once per order (PROTOCOL A8).
-func (t *Tx) groupID(version, typ string) block.Hash {
-	const domain = "baton/order-group/v1\n"
-	return sha256.Sum256(slices.Concat([]byte(domain), t.sender[:], []byte{byte(len(version))}, []byte(version),
-		[]byte(typ)))
+//
+// The supervisor remembers only the id, so the id starts with the version's tag and the start of the account's key. See
+// [GroupAccount].
+func (t *Tx) groupID(version, typ string) (id block.Hash) {
+	sum := sha256.Sum256(slices.Concat(t.sender[:], []byte(typ)))
+	copy(id[:], slices.Concat(groupTag(version), t.sender[:groupFieldBytes], sum[:]))
+	return id
+}
+
+// groupFieldBytes is the length of the tag, and of the account's prefix, in the id of an order group.
+const groupFieldBytes = 8
+
+func groupTag(version string) []byte {
+	sum := sha256.Sum256([]byte("baton/order-group/v2\n" + version))
+	return sum[:groupFieldBytes]
+}
+
+// GroupAccount reports whether id identifies an order group of the given chain version (see [BuildMonitor.OnGroup]). If
+// so, it also returns the first hex digits of the group's account.
+func GroupAccount(id block.Hash, version string) (prefix string, ok bool) {
+	rest, ok := bytes.CutPrefix(id[:], groupTag(version))
+	if !ok {
+		return "", false
+	}
+	return hex.EncodeToString(rest[:groupFieldBytes]), true
 }
 
 // admissionType returns the message type that is blamed for a fault in the admission check. The check sees all messages

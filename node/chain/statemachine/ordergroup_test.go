@@ -90,6 +90,12 @@ func TestOrderGroupVetoServesOthers(t *testing.T) {
 	if results[1].Outcome != OutcomeRejected || results[2].Outcome != OutcomeIncluded {
 		t.Errorf("got %+v, want the open order rejected and the other account's order included", results[1:])
 	}
+	if account, ok := GroupAccount(group, s.ChainVersion()); !ok || account != txs[0].Sender().String()[:16] {
+		t.Errorf("the group's id reveals the account %q, %t", account, ok)
+	}
+	if _, ok := GroupAccount(group, "s2"); ok {
+		t.Error("the group is still reported after an upgrade")
+	}
 	if txs[0].groupID("s2", "put") == group {
 		t.Error("the group is the same in the next version, so an upgrade would not lift the veto")
 	}

@@ -173,7 +173,7 @@ func (e *Engine) abandonHungBuild(work *runningWork, done <-chan buildResult) {
 	e.poison.add(work.PoisonID, reason)
 	group := *cmp.Or(work.group.Load(), &block.Hash{})
 	if e.cfg.Supervisor.ReportHang(work.PoisonID, group, name) {
-		e.poison.add(group, reason)
+		e.poison.put(group, poisonEntry{reason: reason, work: name})
 	}
 	e.cfg.Monitor.Note(name, health.NewProblem(api.ReasonHandler, "the application hung while executing %s", name),
 		ProblemTTL)

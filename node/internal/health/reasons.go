@@ -189,7 +189,8 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonHandler, alarm: true,
 		cause: "Within the last 10 minutes, a handler terminated the process or ran for 2 s (the log contains its " +
 			"stack). Each leader restarts once, and then rejects the transaction or postpones the scheduled message. " +
-			"After several faults, it rejects all of the account's orders with that message type.",
+			"After several faults, it rejects all of the account's orders with that message type, and reports this " +
+			"reason until an upgrade or a service restart ends the refusal.",
 		advice: "If a message is the cause, disable its type with `baton message disable`. Then fix the " +
 			"application.",
 		guide: "coding/faults.md#disable-a-message-type",

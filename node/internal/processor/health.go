@@ -25,7 +25,7 @@ func (s healthSource) CheckHealth(now time.Time) []api.Problem {
 	_, quorumFull := health.DetectFullQuorum(f.Cluster)
 	n.health.SetQuorumFull(quorumFull)
 	problems := slices.Concat(n.detector.Detect(f, now), n.health.Problems(), n.clocks.Problems(),
-		n.backups.Problems(now), n.engine.UpgradeProblems())
+		n.backups.Problems(now), n.engine.UpgradeProblems(), n.engine.RefusedOrders())
 	// A volume that is mounted late hides the empty directory in which the node has started. That directory contains
 	// no chain, so do not warn against the restart that fixes the problem.
 	if f.Cluster.ConfigVersion == 0 && f.Tip == 0 {
