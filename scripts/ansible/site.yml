@@ -46,14 +46,6 @@
       ansible.builtin.include_role: {name: baton, tasks_from: configure}
       when: baton_has_files and not baton_replica | default(false) | bool
 
-- name: Update the members' lists of peers
-  hosts: baton
-  gather_facts: false
-  become: true
-  tasks:
-    - name: Update
-      ansible.builtin.import_role: {name: baton, tasks_from: sync}
-
 - name: Configure the replicas, one at a time
   hosts: baton
   gather_facts: false

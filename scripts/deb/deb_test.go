@@ -107,6 +107,8 @@ func TestPackageOfAnotherProgram(t *testing.T) {
 		"usr/lib/systemd/system/baton.service":                  "../systemd/baton.service",
 		"usr/lib/systemd/system/baton-backup.service":           "../systemd/baton-backup.service",
 		"usr/lib/systemd/system/baton-backup.timer":             "../systemd/baton-backup.timer",
+		"usr/lib/systemd/system/baton-sync.service":             "../systemd/baton-sync.service",
+		"usr/lib/systemd/system/baton-sync.timer":               "../systemd/baton-sync.timer",
 		"usr/lib/sysusers.d/baton.conf":                         "../systemd/baton.sysusers",
 		"usr/lib/tmpfiles.d/baton.conf":                         "../systemd/baton.tmpfiles",
 		"usr/share/doc/baton/reference/config.md":               "../../node/docs/reference/config.md",

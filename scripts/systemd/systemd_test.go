@@ -5,7 +5,8 @@
 // the node starts to transfer leadership. Every start and reload makes the service user the owner of the key files (see
 // baton.tmpfiles).
 //
-// baton-backup.timer starts baton-backup.service, which backs up that node.
+// baton-backup.timer starts baton-backup.service, which backs up that node. baton-sync.timer, which runs whenever
+// baton.service does, starts baton-sync.service to keep the node's config up to date.
 //
 // The tests in this package check the units with systemd-analyze, and do not need a running systemd. The tests in
 // node/test/lab actually run the units.
@@ -44,7 +45,9 @@ func findTool(t *testing.T, name string) string {
 func TestVerify(t *testing.T) {
 	analyze, dir := findTool(t, "systemd-analyze"), t.TempDir()
 	args := []string{"verify", "--man=no"}
-	for _, name := range []string{"baton.service", "baton-backup.service", "baton-backup.timer"} {
+	for _, name := range []string{
+		"baton.service", "baton-backup.service", "baton-backup.timer", "baton-sync.service", "baton-sync.timer",
+	} {
 		// baton is not installed here, so substitute a binary that exists.
 		unit := strings.ReplaceAll(read(t, name), "/usr/bin/baton ", "/bin/true ")
 		path := filepath.Join(dir, name)
@@ -69,10 +72,11 @@ func TestStartHasNoTimeout(t *testing.T) {
 	}
 }
 
-// The thresholds are systemd exposure levels, from 0 to 100. The backup unit's is higher because it runs as root and
-// needs access to the backup store.
+// The thresholds are systemd exposure levels, from 0 to 100. They are higher for the units that run as root.
 func TestSecurity(t *testing.T) {
-	for unit, threshold := range map[string]string{"baton.service": "20", "baton-backup.service": "30"} {
+	for unit, threshold := range map[string]string{
+		"baton.service": "20", "baton-backup.service": "30", "baton-sync.service": "30",
+	} {
 		out, err := exec.CommandContext(t.Context(), findTool(t, "systemd-analyze"), "security", "--offline=true",
 			"--no-pager", "--threshold="+threshold, unit).CombinedOutput()
 		if err != nil {

@@ -196,9 +196,7 @@ func newMemberReplaceCmd(p *cmdutil.Program) *cobra.Command {
 			}
 			err = output.Result(cmd, admin.AsJSON, res, "%s\n", text)
 			output.Remark(cmd, "%s%s", steps, output.Lines("Note: ", res.Notes))
-			if next.Host == "" {
-				printChecklist(p, cmd, newKeyChecklist)
-			} else {
+			if next.Host != "" {
 				printChecklist(p, cmd, newMachineChecklist)
 			}
 			return err

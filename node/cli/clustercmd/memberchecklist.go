@@ -18,8 +18,6 @@ const (
 		"every other member, in both directions. Let your clients reach its API."
 	stepEnvironment checklistStep = "Environment: before the node starts, copy any environment variables and " +
 		"systemd drop-ins that the other machines use. The new files do not include them."
-	stepConfigs checklistStep = "Other nodes: once the node has joined, run `baton member sync` on each of them to " +
-		"update peers in its config."
 	stepClients checklistStep = "Clients: add the node's address to your clients, load balancers, replicas and " +
 		"Prometheus targets. Remove any address that it replaces, also from the firewalls."
 )
@@ -28,9 +26,8 @@ const (
 type checklist []checklistStep
 
 var (
-	newMachineChecklist = checklist{stepFirewall, stepEnvironment, stepConfigs, stepClients}
-	newAddressChecklist = checklist{stepFirewall, stepConfigs, stepClients}
-	newKeyChecklist     = checklist{stepConfigs}
+	newMachineChecklist = checklist{stepFirewall, stepEnvironment, stepClients}
+	newAddressChecklist = checklist{stepFirewall, stepClients}
 )
 
 // printChecklist prints the steps as a remark.

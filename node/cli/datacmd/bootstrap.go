@@ -18,7 +18,7 @@ func newBootstrapCmd(p *cmdutil.Program) *cobra.Command {
 			"authorization is consumed when the cluster forms. Only a cluster on loopback, created without\n" +
 			"--systemd, starts without this command.\n\n" +
 			"bootstrap waits up to 10 s for the cluster to form, and then records in this node's processor key\n" +
-			"file that the chain has started. If the cluster forms later, run `baton member sync` to do that.\n\n" +
+			"file that the chain has started. If the cluster forms later, `baton member sync` does that.\n\n" +
 			"If the cluster already exists, bootstrap leaves it alone and succeeds; with --json, changed is\n" +
 			"false. It fails if the data is gone but another node, this node's other files, or a backup in\n" +
 			"backup.to show that the chain has run before. With old copies of the files there may be no such\n" +
@@ -39,8 +39,8 @@ func newBootstrapCmd(p *cmdutil.Program) *cobra.Command {
 			err = output.Result(cmd, admin.AsJSON, result, "chain %s %s\n", result.ChainID, outcome)
 			output.Remark(cmd, "%s", output.Lines("warning: ", result.Warnings))
 			if !result.Started {
-				output.Remark(cmd, "once the chain has a leader, run `%s member sync` to record that it has started\n",
-					p.Name)
+				output.Remark(cmd, "once the chain has a leader, `%s member sync` records that it has started; run it "+
+					"yourself unless the node runs as baton.service\n", p.Name)
 			}
 			return err
 		},

@@ -27,7 +27,7 @@ func mustPrintChecklist(t *testing.T, args []string, want ...string) {
 	}
 }
 
-// Every command that gives a member a machine, an address or a key prints the steps that remain.
+// Every command that gives a member a machine or an address prints the steps that remain.
 func TestMembershipChecklist(t *testing.T) {
 	s := newSite(t, 1)
 	s.start()
@@ -40,12 +40,12 @@ func TestMembershipChecklist(t *testing.T) {
 		clitest.MustContain(t, mustFail(t, s.on(0, "member add --id node2 "+remote)...), "loopback", "member move")
 	}
 
-	newMachine := []string{"Firewalls", "Environment", "Other nodes", "Clients"}
+	newMachine := []string{"Firewalls", "Environment", "Clients"}
 	mustPrintChecklist(t, s.on(0, "member add --id node2 --host "+clitest.UniqueHost()+out()), newMachine...)
 	mustPrintChecklist(t, s.on(0, "member add --id node3 --addr "+clitest.UniqueHost()+":7000 --key "+key), newMachine...)
 	mustPrintChecklist(t, s.on(0, "member replace --id node2 --host "+clitest.UniqueHost()+out()), newMachine...)
-	mustPrintChecklist(t, s.on(0, "member replace --id node2"+out()), "Other nodes")
-	mustPrintChecklist(t, s.on(0, "member move --force --host "+clitest.UniqueHost()), "Firewalls", "Other nodes", "Clients")
+	mustPrintChecklist(t, s.on(0, "member replace --id node2"+out()))
+	mustPrintChecklist(t, s.on(0, "member move --force --host "+clitest.UniqueHost()), "Firewalls", "Clients")
 }
 
 // All machines move to another subnet at once. Each node then reaches nobody, and the advice of status must help.

@@ -61,6 +61,8 @@ snapshot() {
 	local files="-type f -printf '%p %i %T@ %m %u\n'"
 	eval "find .secrets/ .baton/baton-targets.json $files" | sort
 	for i; do
+		# Do the timer's pending work now, so that it does not change the files between two snapshots.
+		ssh "10.0.0.$i" '! systemctl -q is-active baton-sync.timer || systemctl start baton-sync' >&2 || true
 		ssh "10.0.0.$i" "find /etc/baton /usr/bin/baton $files | sort; systemctl show -p MainPID baton"
 	done
 }

@@ -46,7 +46,8 @@ class Service:
         pending = own.get("pending_restart", [])
         if not self.module.check_mode:
             result = json.loads(self.run("baton", "reload", "--json"))
-            self.actions += ["reloaded " + key for key in result["changed"]]
+            # baton-sync.timer may rewrite peers at any time, which is not a change by this run.
+            self.actions += ["reloaded " + key for key in result["changed"] if key != "peers"]
             pending = result["restart"]
         return bool(pending) or self.runs_replaced_binary() or RESTART_REQUIRED.exists()
 

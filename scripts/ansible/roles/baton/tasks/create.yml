@@ -48,7 +48,7 @@
 
     - name: List the remaining manual steps
       ansible.builtin.debug:
-        msg: "{{ baton_admission.stderr_lines | select('match', 'Note: |  - (?!Other nodes)') | list }}"
+        msg: "{{ baton_admission.stderr_lines | select('match', 'Note: |  - ') | list }}"
       when: not ansible_check_mode
 
 # config.json marks the machine as configured, so it is installed last.

@@ -130,7 +130,7 @@
   when: baton_has_files
 
 # A node with invalid files refuses to reload. configure.yml repairs its files and reloads again, or reports the error.
-# The reload also picks up the peers that `baton member sync` has written earlier, which is not a change by this run.
+# The reload also picks up the peers that baton-sync.timer has written earlier, which is not a change by this run.
 - name: Reload the tokens
   ansible.builtin.command: baton reload --json
   register: baton_reload

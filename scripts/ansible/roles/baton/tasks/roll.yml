@@ -21,6 +21,3 @@
     restart: "{{ baton_roll == 'restart' or (baton_copy if ansible_check_mode else baton_dpkg) is changed }}"
     rollback: "{{ baton_roll == 'rollback' and not baton_node.replica }}"
     wait: "{{ baton_wait }}"
-
-- name: Update the node's list of peers
-  ansible.builtin.import_tasks: sync.yml
