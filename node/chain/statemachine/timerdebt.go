@@ -81,7 +81,8 @@ func (b *blockBuilder) settleTimerDebt(next *State) {
 		d.owed = max(0, d.owed)
 		d.credit = min(d.credit, d.owed) // a quiet period must not save up for a burst
 	} else {
-		d.owed, d.credit = b.newDebt, 0 // the block's own messages are not due yet, but may be overdue in the next block
+		// The block's own messages are not due yet, but may be overdue in the next block.
+		d.owed, d.credit = b.newDebt, 0
 	}
 	*b.spec.TimerDebt = *d
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
-// storedAt returns the entry of a member whose key has the given seed.
-func storedAt(id string, seed byte, addr string) StoredPeer {
-	return StoredPeer{ID: id, Key: block.Key(testKey(seed)), Peer: addr, Admitted: addr}
+// storedAt returns the entry of member b, whose key has the given seed.
+func storedAt(seed byte, addr string) StoredPeer {
+	return StoredPeer{ID: "b", Key: block.Key(testKey(seed)), Peer: addr, Admitted: addr}
 }
 
 func addrsOf(f *FormerAddrs) (addrs []string) {
@@ -25,7 +25,7 @@ func addrsOf(f *FormerAddrs) (addrs []string) {
 }
 
 func TestFormerAddrs(t *testing.T) {
-	member, removed := storedAt("b", 2, "old:1"), StoredPeer{ID: "b", Removed: true}
+	member, removed := storedAt(2, "old:1"), StoredPeer{ID: "b", Removed: true}
 	listed := []peer.Peer{{ID: "b", Addr: "nat:1", PublicKey: testKey(2)}}
 	for name, tt := range map[string]struct {
 		before, now StoredPeer
@@ -35,9 +35,9 @@ func TestFormerAddrs(t *testing.T) {
 	}{
 		"unchanged":                    {before: member, now: member, configured: listed},
 		"removed":                      {before: member, now: removed, want: []string{"old:1"}},
-		"replaced":                     {before: member, now: storedAt("b", 3, "new:1"), want: []string{"old:1"}},
-		"new key on the same machine":  {before: member, now: storedAt("b", 3, "old:1")},
-		"moved":                        {before: member, now: storedAt("b", 2, "new:1"), want: []string{"old:1"}},
+		"replaced":                     {before: member, now: storedAt(3, "new:1"), want: []string{"old:1"}},
+		"new key on the same machine":  {before: member, now: storedAt(3, "old:1")},
+		"moved":                        {before: member, now: storedAt(2, "new:1"), want: []string{"old:1"}},
 		"known only to the config":     {before: removed, now: removed, configured: listed, want: []string{"nat:1"}},
 		"known only to another member": {now: member, offered: []FormerAddr{{Addr: "c:1"}, {Addr: "c"}}, want: []string{"c:1"}},
 		"reused by a member":           {now: member, offered: []FormerAddr{{Addr: "OLD:1"}}},

@@ -67,9 +67,8 @@ func (n *Node) SyncScheduled(ctx context.Context) (*SyncResult, error) {
 	}
 	former := readFormerAddrs(cfg)
 	hasMoved := func(listed config.Peer, x cluster.StoredPeer) bool {
-		return cluster.ContainsAddr(former, listed.Addr) && slices.ContainsFunc(status.Members, func(m api.Member) bool {
-			return m.ID == x.ID && m.Alive && m.Addr == x.Peer
-		})
+		arrived := func(m api.Member) bool { return m.ID == x.ID && m.Alive && m.Addr == x.Peer }
+		return cluster.ContainsAddr(former, listed.Addr) && slices.ContainsFunc(status.Members, arrived)
 	}
 	n.markKey(cfg, res)
 	if status.Leader != "" { // otherwise the stored members may be older than the config
