@@ -86,7 +86,12 @@ func (c *Config) checkAllResponding(lists []cluster.StoredPeers, others []*NodeS
 
 // isResponding reports whether id is this node, or one of the nodes that returned a status in others.
 func (c *Config) isResponding(id string, others []*NodeStatus) bool {
-	return id == c.ID || slices.ContainsFunc(others, func(s *NodeStatus) bool { return s.ID == id })
+	return id == c.ID || indexOfNode(others, id) >= 0
+}
+
+// indexOfNode returns the index of node id's status, or -1. A replaced machine does not speak for its successor.
+func indexOfNode(all []*NodeStatus, id string) int {
+	return slices.IndexFunc(all, func(s *NodeStatus) bool { return s.ID == id && !s.replaced })
 }
 
 // unresponsiveMembers returns the sorted ids of the members that do not respond.
@@ -110,7 +115,7 @@ func (c *Config) inviteMembers(
 		if x.ID == c.ID {
 			continue
 		}
-		i := slices.IndexFunc(others, func(s *NodeStatus) bool { return s.ID == x.ID })
+		i := indexOfNode(others, x.ID)
 		if i < 0 || c.isRevoked(others[i].Node, lists) {
 			f.Removed = append(f.Removed, Node{x.ID, x.Peer, chain.PublicKey(x.Key)})
 			continue

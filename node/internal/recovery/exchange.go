@@ -204,17 +204,15 @@ func (c *client) queryAll(ctx context.Context, own *NodeStatus) []Reply {
 		asked = append(asked, next...)
 		all = append(all, replies...)
 	}
-	// A replaced machine has the ID of its successor, so it must come after the successor.
-	var current, former []Reply
 	others := statusesOf(all)
-	for _, r := range all {
-		if r.former = isFormer(r.Addr, own, others); !r.former {
-			current = append(current, r)
-		} else if r.anyStatus() != nil {
-			former = append(former, r)
+	for i := range all {
+		r := &all[i]
+		if r.former = isFormer(r.Addr, own, others); r.former && r.Status != nil {
+			x, found := own.Members.Find(r.Status.ID)
+			r.Status.replaced = found && !x.Removed && x.Key != block.Key(r.Status.Key)
 		}
 	}
-	return append(current, former...)
+	return slices.DeleteFunc(all, func(r Reply) bool { return r.former && r.anyStatus() == nil })
 }
 
 // isFormer reports whether the cluster has given up addr. That is not the case if this node still uses the address.

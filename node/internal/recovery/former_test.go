@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore"
+	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
@@ -58,6 +59,22 @@ func TestStartQueriesFormerAddresses(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The machine that b has replaced still responds at its former address. It cannot vouch for the blocks that b holds.
+func TestReplacedMachineIsNotItsSuccessor(t *testing.T) {
+	runFixture(t, "", func(f *fixture) {
+		f.giveUpPeerAddr()
+		a := f.startAgent()
+		own, err := a.Status()
+		must(f.t, err)
+		own.Members.Peers = []cluster.StoredPeer{{ID: "b", Key: block.KeyOf(nodeKey("c"))}}
+		others := statusesOf(a.client.queryAll(f.t.Context(), own))
+		err = a.cfg.checkAllResponding([]cluster.StoredPeers{own.Members}, others, nil)
+		if len(others) != 1 || !errors.Is(err, ErrRefused) {
+			f.t.Errorf("got %d statuses and %v, want one status and a refusal", len(others), err)
+		}
+	})
 }
 
 func TestIsFormer(t *testing.T) {

@@ -89,6 +89,8 @@ type NodeStatus struct {
 	// unauthenticated is set if the status arrived on a connection that was not authenticated with a valid processor
 	// key. In that case only Root can be verified, and all other fields are untrusted.
 	unauthenticated bool
+	// replaced is set if the status came from a former address, and the node's ID now belongs to another machine.
+	replaced bool
 }
 
 // Incarnations contains the incarnation of a data directory, and the incarnations of the voters in its configuration.
