@@ -29,22 +29,29 @@ type Webhook struct {
 	// Name identifies the webhook. The indexer stores the delivery position under this name, so a webhook with a new
 	// name starts at the next block to be indexed.
 	Name string `json:"name"`
-	// URL receives a POST request for each block that contains matching events.
+	// URL receives the matching events in POST requests.
 	URL string `json:"url"`
 	// Secret specifies the key that signs the requests, as file:PATH. The first line of the file is either whsec_
-	// followed by the key in base64, or any other string, which is used as it is.
+	// followed by the key in base64, as the Standard Webhooks libraries expect, or any other string, which is used as
+	// it is.
 	Secret string `json:"secret"`
 	// Account restricts delivery to the events that concern one account, as in GET /v1/events. If it is empty, events
 	// for all accounts are delivered.
 	Account string `json:"account"`
 	// Types restricts delivery to events of these types. If it is empty, events of all types are delivered.
 	Types []string `json:"types,omitempty"`
+	// BatchBytes is the largest body that the receiver accepts, such as 100000. A request then contains the waiting
+	// events up to that size, from several blocks or from part of one, and a larger event travels alone. The receiver
+	// must deduplicate by each event's id. If it is 0, each request contains one whole block.
+	BatchBytes int `json:"batch_bytes,omitempty" unit:"bytes"`
 }
 
 const (
 	sqlitePrefix = "sqlite:"
 	// minSecretBytes is the minimum length of a webhook secret.
 	minSecretBytes = 16
+	// minBatchBytes and maxBatchBytes limit [Webhook.BatchBytes].
+	minBatchBytes, maxBatchBytes = 1000, 16 << 20
 )
 
 func isDatabaseURL(text string) bool {
@@ -77,6 +84,10 @@ func (c *Config) validateIndex(p *settings.Problems) {
 		}
 		if !isFileRef(w.Secret) {
 			p.Add(field+"secret", "(hidden)", "file:PATH, because a config must not contain the secret itself")
+		}
+		if w.BatchBytes != 0 && (w.BatchBytes < minBatchBytes || w.BatchBytes > maxBatchBytes) {
+			p.Add(field+"batch_bytes", w.BatchBytes, "%d to %d bytes, or 0 for one block per request", minBatchBytes,
+				maxBatchBytes)
 		}
 		if _, err := chain.ParseAccount(w.Account); err != nil && w.Account != "" {
 			p.Add(field+"account", w.Account, "64 hex digits, or empty for all accounts")
@@ -147,7 +158,7 @@ func (n *Node) loadIndex(s *secretReader) (err error) {
 			secret, err = base64.StdEncoding.DecodeString(encoded)
 		}
 		if err == nil && len(secret) < minSecretBytes {
-			err = errors.New("the secret is too short: generate one with `openssl rand -hex 32`")
+			err = errors.New("the secret is too short: generate one with `echo whsec_$(openssl rand -base64 32)`")
 		}
 		if err != nil {
 			return fmt.Errorf("index.webhooks[%d].secret: %w", i, err)

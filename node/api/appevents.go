@@ -123,6 +123,12 @@ type TxEvent struct {
 	Tx    block.Hash `json:"tx"`
 	Index uint32     `json:"index"`
 	AppEvent
+	// ID identifies the event in every delivery of every webhook, as HEIGHT-HASH-N, where N is its position among all
+	// events of its block. Height, BlockHash and Time describe that block. Only webhooks set these four fields.
+	ID        string       `json:"id,omitzero"`
+	Height    block.Height `json:"height,omitzero"`
+	BlockHash block.Hash   `json:"block_hash,omitzero"`
+	Time      int64        `json:"time,omitzero"` // Unix milliseconds
 }
 
 // Hash returns the hash of the events; see [block.Events.Hash]. It matches the hash in the block's header only if none

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -68,18 +69,28 @@ type BlockEvent struct {
 
 // NewBlockEvent returns the event for b.
 func NewBlockEvent(b *block.Block) *BlockEvent {
-	h := &b.Header
+	return BlockEventOf(&b.Header, func(yield func([]byte) bool) {
+		for _, tx := range b.Txs {
+			if !yield(tx.Payload) {
+				return
+			}
+		}
+	})
+}
+
+// BlockEventOf returns the event for the block with header h, and transactions with the given payloads.
+func BlockEventOf(h *block.Header, payloads iter.Seq[[]byte]) *BlockEvent {
 	return &BlockEvent{
-		Height: h.Height, Hash: b.Hash(), ParentHash: h.Parent, Time: h.TimeMs, StateRoot: h.StateRoot,
-		Proposer: h.Proposer, Term: h.Term, TxCount: h.TxCount, ScheduledCount: countScheduled(b),
+		Height: h.Height, Hash: h.Hash(), ParentHash: h.Parent, Time: h.TimeMs, StateRoot: h.StateRoot,
+		Proposer: h.Proposer, Term: h.Term, TxCount: h.TxCount, ScheduledCount: countScheduled(payloads),
 	}
 }
 
-// countScheduled counts the run_timer transactions in b. Leaders write them in a fixed layout, so it is enough to look
-// at the start of each payload's first array.
-func countScheduled(b *block.Block) (count uint32) {
-	for i := range b.Txs {
-		head, rest, _ := bytes.Cut(b.Txs[i].Payload, []byte("["))
+// countScheduled counts the run_timer transactions. Leaders write them in a fixed layout, so it is enough to look at
+// the start of each payload's first array.
+func countScheduled(payloads iter.Seq[[]byte]) (count uint32) {
+	for payload := range payloads {
+		head, rest, _ := bytes.Cut(payload, []byte("["))
 		if bytes.HasSuffix(head, []byte(`,"messages":`)) && bytes.HasPrefix(rest, []byte(`{"type":"run_timer",`)) {
 			count++
 		}

@@ -154,11 +154,12 @@ type SearchResult struct {
 	Height block.Height `json:"height"`
 }
 
-// Delivery is the body of a webhook request. It contains the events of one block that match the webhook's filter.
+// Delivery is the body of a webhook request. It contains the events of one block that match the webhook's filter. If the
+// webhook has a batch_bytes limit, the events may belong to several blocks, and Height, BlockHash and Time are omitted.
 type Delivery struct {
 	ChainID   string       `json:"chain_id"`
-	Height    block.Height `json:"height"`
-	BlockHash block.Hash   `json:"block_hash"`
-	Time      int64        `json:"time"` // Unix milliseconds
+	Height    block.Height `json:"height,omitzero"`
+	BlockHash block.Hash   `json:"block_hash,omitzero"`
+	Time      int64        `json:"time,omitzero"` // Unix milliseconds
 	Events    []TxEvent    `json:"events"`
 }

@@ -41,6 +41,8 @@ func (j *blockJob) progress(p *position) (done, possible block.Height) {
 	return done, j.chain.Height()
 }
 
+func (*blockJob) partialProgress() int { return 0 }
+
 // keepUnindexedBlocks keeps the node from pruning the blocks that are not indexed yet (X4), and makes its backfill
 // fetch any that are missing.
 func (j *blockJob) keepUnindexedBlocks(p *position) {

@@ -66,6 +66,7 @@ func openDatabase(postgres PostgresDriver, location, session string, writes bool
 			"{name}", `TEXT COLLATE "C"`, "{amount}", "NUMERIC(78)", "{json}", "JSONB", "{clustered}", "",
 			"{time}", "TIMESTAMPTZ GENERATED ALWAYS AS (to_timestamp(time_ms / 1000.0)) STORED",
 			"{by balance}", "balance", "{by $2}", "CAST($2 AS NUMERIC)", "{largest first}", "balance DESC",
+			"{find}", "strpos",
 		),
 	}
 	d.limitReaders()
@@ -84,7 +85,7 @@ func openSQLite(file string, writes bool) (*database, error) {
 		"{name}", "TEXT", "{amount}", "TEXT", "{json}", "TEXT", "{clustered}", "WITHOUT ROWID",
 		"{time}", "TEXT GENERATED ALWAYS AS (strftime('%Y-%m-%d %H:%M:%f', time_ms / 1000.0, 'unixepoch'))",
 		"{by balance}", "length(balance), balance", "{by $2}", "length($2), $2",
-		"{largest first}", "length(balance) DESC, balance DESC",
+		"{largest first}", "length(balance) DESC, balance DESC", "{find}", "instr",
 	)}
 	base := "file:" + (&url.URL{Path: file}).EscapedPath() + "?_pragma=busy_timeout(5000)"
 	// The 64 MiB cache is large enough for the pages that one batch touches. Checkpoints are infrequent, so that a

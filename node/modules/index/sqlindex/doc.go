@@ -22,7 +22,8 @@
 //     at the cursor must match the node's. Reads and webhooks check this too, and stop if the node itself is on a dead
 //     fork, or lacks the blocks that it needs for the comparison.
 //   - X4. A node never prunes blocks above the cursor.
-//   - X5. A webhook's cursor advances only past blocks whose events the receiver has acknowledged.
+//   - X5. A webhook's cursor advances only past blocks whose events the receiver has acknowledged. Those events are
+//     read in a snapshot that contains the blocks, because another connection may lead to another server.
 //   - X6. A new index waits until its node has all the history that the cluster can supply within the node's retention
 //     period, and serves no query until it has indexed that history. If older history is gone, a query that reaches
 //     into it ends with an error, never with an empty or last page.

@@ -40,6 +40,8 @@ type job interface {
 	prepare(ctx context.Context, p *position) (again bool, err error)
 	// progress returns the height up to which the job is done, and the height up to which it could proceed now.
 	progress(p *position) (done, possible block.Height)
+	// partialProgress returns a number that changes as the job works through the block above done.
+	partialProgress() int
 	// advance performs the next part of the job. It returns errFenced if the cursor has changed since p was read.
 	advance(ctx context.Context, p *position) error
 }
@@ -53,6 +55,7 @@ type jobRunner struct {
 	// progress.
 	usual, takeoverDelay time.Duration
 	last                 cursor    // the job's height and writer on the previous turn
+	lastPartial          int       // its partial progress on the previous turn
 	since                time.Time // when last changed, or when the job was last idle
 }
 
@@ -112,15 +115,19 @@ func (r *jobRunner) step(ctx context.Context) error {
 		return nil
 	}
 	if again, err := r.job.prepare(ctx, p); again || err != nil {
+		if _, waiting := errors.AsType[receiverError](err); waiting {
+			r.since = time.Now() // the writer is waiting too
+		}
 		return err
 	}
 	done, possible := r.job.progress(p)
 	now := cursor{done, p.cursors[r.job.cursor()].writer}
-	if now.height != r.last.height {
+	advanced := now.height != r.last.height || r.job.partialProgress() != r.lastPartial
+	if advanced {
 		r.takeoverDelay = r.usual
 	}
-	if now != r.last || done >= possible {
-		r.last = now
+	if advanced || now != r.last || done >= possible {
+		r.last, r.lastPartial = now, r.job.partialProgress()
 		r.since = time.Now()
 	}
 	switch {

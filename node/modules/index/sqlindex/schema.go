@@ -129,9 +129,10 @@ CREATE VIEW holdings AS
 SELECT account, asset, CAST(balance AS NUMERIC) AS balance FROM balances WHERE balance <> '0';
 `}
 
-// createInfo creates index_info, a single-row table that exists in every version of the schema.
+// createInfo creates index_info, a single-row table that exists in every version of the schema. PostgreSQL refuses to
+// update a published table without a primary key.
 const createInfo = `CREATE TABLE IF NOT EXISTS index_info (
-	chain_id           TEXT NOT NULL,
+	chain_id           TEXT PRIMARY KEY,
 	genesis            TEXT NOT NULL,
 	first_height       BIGINT NOT NULL,
 	built_height       BIGINT NOT NULL,
@@ -225,10 +226,31 @@ func (x *index) readPosition(ctx context.Context, q querier) (*position, error) 
 
 // migrate upgrades the index's tables and views, and the application's tables, to this binary's versions.
 func (x *index) migrate(ctx context.Context) error {
+	if err := x.db.withWriteTx(ctx, func(tx *writeTx) error { return tx.addInfoKey(ctx) }); err != nil {
+		// Only an update needs the key, so a long query or a dump must not hold up the indexing.
+		x.cfg.Logger.Warn().Err(err).Msg("failed to add a primary key to index_info; the next start tries again")
+	}
 	if err := x.migrateTables(ctx); err != nil {
 		return err
 	}
 	return x.updateViews(ctx)
+}
+
+// addInfoKey adds the primary key to a PostgreSQL table index_info that was created without one.
+func (tx *writeTx) addInfoKey(ctx context.Context) error {
+	if tx.db.postgres == nil {
+		return nil
+	}
+	if err := tx.lockSchema(ctx); err != nil {
+		return err
+	}
+	var lacking bool
+	err := tx.QueryRowContext(ctx, `SELECT to_regclass('index_info') IS NOT NULL AND NOT EXISTS
+		(SELECT FROM pg_index WHERE indrelid = to_regclass('index_info') AND indisprimary)`).Scan(&lacking)
+	if err == nil && lacking {
+		_, err = tx.ExecContext(ctx, `ALTER TABLE index_info ADD PRIMARY KEY (chain_id)`)
+	}
+	return err
 }
 
 // migrateTables applies the missing migrations of the index and of the application, in one transaction.
@@ -246,6 +268,9 @@ func (x *index) migrateTables(ctx context.Context) error {
 			p = &position{}
 			_, err = tx.ExecContext(ctx, `INSERT INTO index_info VALUES ($1, $2, 0, 0, 0, 0)`,
 				genesis.Header.ChainID, genesis.Hash().String())
+		}
+		if err == nil && len(x.cfg.Webhooks) > 0 {
+			_, err = tx.ExecContext(ctx, createWebhookProgress)
 		}
 		if err != nil || p.schema == len(migrations) && p.appSchema == len(x.appSchema) {
 			return err
