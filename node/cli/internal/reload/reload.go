@@ -177,16 +177,31 @@ type configDiff struct {
 	applied       []string
 }
 
+// changedFiles reports, for each config key that names a file, whether the file's contents differ between old and next.
+// [Reloader.Apply] compares the certificate itself.
+func changedFiles(old, next *config.Node) map[string]bool {
+	return map[string]bool{
+		"keys.node":      !bytes.Equal(next.NodeKey, old.NodeKey),
+		"keys.app":       !bytes.Equal(next.AppKey, old.AppKey),
+		"keys.processor": !bytes.Equal(next.ProcessorKey, old.ProcessorKey),
+		"keys.bridge":    !reflect.DeepEqual(next.BridgeKey, old.BridgeKey),
+		"keys.listener":  !reflect.DeepEqual(next.ListenerKey, old.ListenerKey),
+		"keys.approver":  !reflect.DeepEqual(next.ApproverKey, old.ApproverKey),
+		"keys.submitter": !reflect.DeepEqual(next.SubmitterKey, old.SubmitterKey),
+		"keys.token":     next.Token != old.Token,
+		"api.ca_file":    !next.RootCAs.Equal(old.RootCAs),
+		"api.auth":       !reflect.DeepEqual(next.Tokens, old.Tokens),
+		"genesis_file":   !reflect.DeepEqual(next.Genesis, old.Genesis),
+		// The default SQLite file follows data_dir, whose change is reported by itself.
+		"index.database": next.Database != old.Database && next.Config.Index.Database != "",
+		"index.webhooks": !slices.EqualFunc(next.WebhookSecrets, old.WebhookSecrets, bytes.Equal),
+	}
+}
+
 func (r *Reloader) diffConfig(next *config.Node) *configDiff {
-	d := &configDiff{current: r.values, next: next.Config.Values(), applied: []string{}, unapplied: map[string]bool{
-		"keys.node":      !bytes.Equal(next.NodeKey, r.files.NodeKey),
-		"keys.app":       !bytes.Equal(next.AppKey, r.files.AppKey),
-		"keys.processor": !bytes.Equal(next.ProcessorKey, r.files.ProcessorKey),
-		"keys.token":     next.Token != r.files.Token,
-		"api.ca_file":    !next.RootCAs.Equal(r.files.RootCAs),
-		"api.auth":       !reflect.DeepEqual(next.Tokens, r.files.Tokens),
-		"genesis_file":   !reflect.DeepEqual(next.Genesis, r.files.Genesis),
-	}}
+	d := &configDiff{
+		current: r.values, next: next.Config.Values(), applied: []string{}, unapplied: changedFiles(&r.files, next),
+	}
 	for key, value := range d.next {
 		d.unapplied[key] = d.unapplied[key] || d.current[key] != value
 	}
