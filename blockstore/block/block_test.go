@@ -95,6 +95,11 @@ func TestRoundTrip(t *testing.T) {
 			len(got.Txs) != len(txs) {
 			t.Fatalf("block %d came back different", i)
 		}
+		header, payloads, err := block.Skim(enc)
+		if err != nil || header != b.Header || !slices.EqualFunc(slices.Collect(payloads), txs,
+			func(payload []byte, tx *block.Tx) bool { return bytes.Equal(payload, tx.Payload) }) {
+			t.Fatalf("block %d was skimmed differently: %v", i, err)
+		}
 		for j, tx := range got.Txs {
 			if !bytes.Equal(tx.Payload, txs[j].Payload) || tx.Signature != txs[j].Signature ||
 				tx.Hash() != txs[j].Hash() {

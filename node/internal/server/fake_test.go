@@ -38,6 +38,7 @@ func processorPub() [32]byte { return [32]byte(processorKey.Public().(ed25519.Pu
 
 // backend is a fake node with an in-memory chain. Tests set the function fields to override its responses.
 type backend struct {
+	reads       atomic.Int64 // calls of Final
 	proposal    *api.UpgradeProposal
 	submit      func(context.Context, *block.Tx) (api.Receipt, error)
 	submitAsync func(context.Context, *block.Tx) (block.Hash, error)
@@ -169,6 +170,11 @@ func (b *backend) Receipt(_ context.Context, hash block.Hash) (api.Receipt, bool
 }
 
 func (b *backend) Final(ctx context.Context, h block.Height) (block.Final, error) {
+	b.reads.Add(1)
+	return b.read(ctx, h)
+}
+
+func (b *backend) read(ctx context.Context, h block.Height) (block.Final, error) {
 	if b.slowFrom > 0 && h >= b.slowFrom {
 		<-ctx.Done()
 		return block.Final{}, ctx.Err()
@@ -486,4 +492,12 @@ func requestOf(t *testing.T, tx *block.Tx) string {
 		t.Fatal(err)
 	}
 	return string(data)
+}
+
+func (b *backend) BlockEvent(ctx context.Context, h block.Height) (*api.BlockEvent, error) {
+	f, err := b.read(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	return api.NewBlockEvent(f.Block), nil
 }
