@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -32,7 +33,7 @@ func startBalancer(t *testing.T, file string, replicas [2]string, host string, f
 ) string {
 	t.Helper()
 	return "http://" + runBalancer(t, file, replicas, host, func(text, dir string) string {
-		return fill(strings.Replace(tlsSettings.ReplaceAllString(text, ""), "https://", "http://", 1), dir)
+		return fill(strings.ReplaceAll(tlsSettings.ReplaceAllString(text, ""), "https://", "http://"), dir)
 	}, command...)
 }
 
@@ -61,6 +62,7 @@ func runBalancer(t *testing.T, file string, replicas [2]string, host string, fil
 	}
 	var out bytes.Buffer
 	cmd := exec.CommandContext(t.Context(), command[0], append(command[1:], path)...) // killed when the test ends
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }          // a master process also ends its workers
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -63,7 +63,7 @@ async function startBalancer(t, file, [program, ...args], adapt = (text) => text
   const address = `127.0.0.1:${await findBasePort(1)}`;
   const text = (await readFile(path.join(top, 'scripts/balancers', file), 'utf8'))
     .replace(/^ +(default-server ssl|ssl_|proxy_ssl_).*\n| ssl crt .*| ssl\b/gm, '') // TestBalancersUseTLS covers TLS
-    .replace('https://', 'http://')
+    .replaceAll('https://', 'http://')
     .replaceAll('10.0.0.11:7002', new URL(current.url).host)
     .replaceAll('10.0.0.12:7002', new URL(lagging.url).host)
     .replace(/(bind|listen) :?7002/, `$1 ${address}`);
