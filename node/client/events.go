@@ -91,6 +91,19 @@ func (c *Client) appEvents(ctx context.Context, start streamStart, f AppFilter) 
 	}
 }
 
+// streamObserverKey is the context key of the function that [WithStreamObserver] sets.
+type streamObserverKey struct{}
+
+// WithStreamObserver returns a context for [Client.Events] and its variants, with which the iterator reports the state
+// of its connection. It calls observe with nil whenever a stream has started to deliver, and with the cause whenever a
+// stream has broken or could not be opened, before it reconnects. observe runs on the iterating goroutine.
+func WithStreamObserver(ctx context.Context, observe func(reconnecting error)) context.Context {
+	return context.WithValue(ctx, streamObserverKey{}, observe)
+}
+
+// errStreamSilent is reported for a stream that has sent no heartbeat in time.
+var errStreamSilent = errors.New("the stream is silent: the node is unreachable, or a proxy buffers the response")
+
 // streamStart specifies where a stream starts: after a position if after is set, otherwise at height from. The zero
 // value starts at the next block.
 type streamStart struct {
@@ -101,7 +114,10 @@ type streamStart struct {
 // events returns an iterator over the stream that query selects. A nil query selects the default stream.
 func (c *Client) events(ctx context.Context, start streamStart, query url.Values) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		r := &eventReader{c: c, yield: yield, query: query, from: start.from}
+		r := &eventReader{c: c, yield: yield, query: query, from: start.from, observe: func(error) {}}
+		if observe, ok := ctx.Value(streamObserverKey{}).(func(error)); ok {
+			r.observe = observe
+		}
 		if start.after != nil {
 			r.history.add(*start.after)
 		}
@@ -141,6 +157,7 @@ func (r *eventReader) follow(ctx context.Context) {
 			return
 		}
 		r.c.rotateAddress(rotation, errStreamEnded) // err may be the cancellation of a silent stream
+		r.observe(fmt.Errorf("event stream from %s: %w", urls[node], err))
 		if r.started {
 			failures = 0
 			clear(refusedAt)
@@ -180,6 +197,7 @@ type eventReader struct {
 	c       *Client
 	query   url.Values
 	yield   func(Event, error) bool
+	observe func(reconnecting error)
 	stopped bool         // the caller has stopped iterating
 	started bool         // the current connection's node has accepted the stream
 	from    block.Height // the first height, or 0 for the next block; used until there is a position
@@ -211,9 +229,9 @@ func (r *idleTimeoutReader) Read(p []byte) (int, error) {
 // read reads one node's stream until it breaks or stalls. openTimeout is the timeout for opening the stream. read
 // returns nil only if the caller has stopped iterating.
 func (r *eventReader) read(ctx context.Context, base string, openTimeout time.Duration) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	timer := time.AfterFunc(openTimeout, cancel)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timer := time.AfterFunc(openTimeout, func() { cancel(errStreamSilent) })
 	defer timer.Stop()
 
 	// Do not reuse the connection. Behind a load balancer, it would lead back to the node whose stream just failed.
@@ -242,7 +260,10 @@ func (r *eventReader) read(ctx context.Context, base string, openTimeout time.Du
 	lines.Buffer(nil, maxEventLine)
 	var id, typ string
 	var data []byte
-	for lines.Scan() {
+	for first := true; lines.Scan(); first = false {
+		if first {
+			r.observe(nil)
+		}
 		line := lines.Bytes()
 		if len(line) == 0 {
 			if err := r.dispatch(id, api.EventType(typ), data); err != nil || r.stopped {

@@ -199,3 +199,21 @@ func TestAppEvents(t *testing.T) {
 		t.Errorf("blocks %v, resumed at %v", got, s.resumed)
 	}
 }
+
+// The application learns of each interruption and of its end.
+func TestStreamObserver(t *testing.T) {
+	silent := &script{streams: []string{blocks(1)}, hold: true}
+	healthy := &script{streams: []string{blocks(2)}, hold: true}
+	c := newClient(t, func(o *client.Options) { o.StreamIdleTimeout = 300 * time.Millisecond },
+		newNode(t, silent.ServeHTTP).url, newNode(t, healthy.ServeHTTP).url)
+	var seen []string
+	ctx := client.WithStreamObserver(t.Context(), func(err error) { seen = append(seen, fmt.Sprint(err)) })
+	for e, err := range c.Events(ctx, 1) {
+		if err != nil || e.Block.Height == 2 {
+			break
+		}
+	}
+	if len(seen) < 3 || !strings.Contains(seen[1], "the stream is silent") || seen[len(seen)-1] != "<nil>" {
+		t.Errorf("the observer got %q, want nil, the silence and nil", seen)
+	}
+}

@@ -7,8 +7,8 @@
 # `make test-release PART=browser` builds bin/baton and the other programs that the tests start, and runs all three.
 #
 # The script needs Node.js 26, and installs the npm packages in package-lock.json. When run as root on Debian, it also
-# installs whichever of these are missing: Chromium, HAProxy, nginx, sqlite3, ip and Python's cryptography. If it cannot
-# install them, the test is reported as skipped (or as failed, with CI=true).
+# installs whichever of these are missing: Chromium, HAProxy, nginx, PostgreSQL, sqlite3, ip and Python's cryptography. If
+# it cannot install them, the test is reported as skipped (or as failed, with CI=true).
 set -uo pipefail
 cd "$(dirname "$0")"
 
@@ -45,6 +45,7 @@ if [[ "${1:-}" == clients ]]; then
 	find_python >/dev/null || missing+=(python3-cryptography)
 	command -v haproxy >/dev/null || missing+=(haproxy)
 	command -v nginx >/dev/null || missing+=(nginx-light)
+	compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || command -v initdb >/dev/null || missing+=(postgresql)
 fi
 [[ "${1:-}" != payments ]] || command -v sqlite3 >/dev/null || missing+=(sqlite3)
 [[ "${1:-}" != payments ]] || command -v ip >/dev/null || missing+=(iproute2)

@@ -9,6 +9,7 @@ import { parseKeepingSource, sourceOf } from './json.js';
 import { type Nodes, backoffMs } from './nodes.js';
 import { ChainReplacedError, PositionHistory, heightOf, isPosition } from './position.js';
 import { type BlockEvents, eventsHash, hasEvents } from './proofs.js';
+import { Turns } from './turns.js';
 import type { EventLocation } from './types.js';
 import type { LatestEvents, Verifier } from './verifier.js';
 
@@ -22,7 +23,10 @@ export interface EventOptions<T = string> {
   after?: string;
   /** Selects only events of these types. */
   types?: T[];
-  /** Selects only events whose fields mention this account. */
+  /**
+   * Selects only events whose fields mention this account, or whose transaction it signed. To find the signers, a
+   * verifying stream downloads every block with events of the selected types.
+   */
   account?: string;
   /**
    * Whether to verify the events, which requires downloading all of the chain's events. The default is true. If false,
@@ -34,6 +38,10 @@ export interface EventOptions<T = string> {
    * milliseconds. The default is 10000.
    */
   silenceMs?: number;
+  /** Called whenever a connection has started to deliver. */
+  onConnected?(): void;
+  /** Called with the cause whenever a connection has broken or could not be opened, before the stream tries again. */
+  onReconnecting?(cause: unknown): void;
   /** Aborting this signal ends the iteration without an error. */
   signal?: AbortSignal;
 }
@@ -45,7 +53,7 @@ type Event = EventLocation & { type: string; fields: object };
  * block. `id` is missing at the start of a stream that was opened with `from`.
  */
 type Cursor = { height: number; hash: string; id?: string };
-/** The events of one block that match the subscriber's filter. */
+/** The events of one block that have the subscriber's types. */
 type Selection = { cursor: Cursor; events: BlockEvents['events'] };
 /**
  * The events received from one node so far, while catching up to the proof in `goal`. `last` and `selected` are not
@@ -101,6 +109,7 @@ export class EventStream {
    * cannot inject a false position.
    */
   #cursor: Cursor | undefined;
+  readonly #turns = new Turns();
   readonly #trail = new PositionHistory();
   /**
    * Downloads survive reconnections. They are kept per node, so that a dishonest node cannot spoil the progress made
@@ -183,6 +192,7 @@ export class EventStream {
       } else {
         refusedAt.delete(node);
       }
+      if (!parent?.aborted) queueMicrotask(() => this.options.onReconnecting?.(failure));
       if (++this.#failures % urls.length === 0) await pause(parent, backoffMs(this.#failures / urls.length, failure));
     }
   }
@@ -243,23 +253,27 @@ export class EventStream {
   async *#frames(url: string, signal: AbortSignal): AsyncGenerator<Frame, never> {
     const rounds = Math.floor(this.#silent++ / this.nodes.order.length);
     let silenceMs = deadStreamMs * 2 ** Math.min(rounds, 5);
-    const frames = this.nodes.frames(url, signal, () => silenceMs);
-    for (;;) {
+    const frames = this.#turns.frames(url, signal, (url, signal) => this.nodes.frames(url, signal, () => silenceMs));
+    for (let first = true; ; first = false) {
       const { value } = await frames.next();
+      if (first) queueMicrotask(() => this.options.onConnected?.()); // an exception must not count as the node's failure
       this.#silent = 0;
       silenceMs = deadStreamMs;
       yield value;
     }
   }
 
+  /** Returns the events of a block that have the subscriber's types. */
   #select(block: BlockEvents): BlockEvents['events'] {
     const { from = 0, types } = this.options;
-    return block.events.filter(
-      (e) =>
-        block.height >= from &&
-        (!types || types.includes(e.type)) &&
-        (!this.#account || sourceOf(e.fields)!.includes(`"${this.#account}"`)),
-    );
+    return block.events.filter((e) => block.height >= from && (!types?.length || types.includes(e.type)));
+  }
+
+  /** Reports whether an event concerns the subscriber's account, by the same rule as the nodes. */
+  #concernsAccount(fields: object, { payload }: { payload: string }): boolean {
+    if (!this.#account || sourceOf(fields)!.includes(`"${this.#account}"`)) return true;
+    const { account, public_key } = JSON.parse(payload);
+    return (account || public_key).toLowerCase() === this.#account;
   }
 
   async *#verifiedEvents(node: string, signal: AbortSignal): AsyncGenerator<Event> {
@@ -305,7 +319,9 @@ export class EventStream {
       }
       const { goal, selected } = download;
       while (download.last.height < goal.height) {
-        if (!(await pause(signal, catchUpMs * 2 ** this.#timeouts, next))) {
+        const patienceMs = catchUpMs * 2 ** this.#timeouts;
+        if (!(await pause(signal, patienceMs, next))) {
+          if (!signal.aborted && this.#turns.hasWaitedWithin(patienceMs)) continue;
           this.#timeouts++;
           throw new UnavailableError(`${node} did not send the latest events in time`);
         }
@@ -332,8 +348,8 @@ export class EventStream {
   }
 
   /**
-   * Yields proven events with their time and transaction hash. The events hash covers neither, so they are taken from
-   * the verified blocks.
+   * Yields the proven events that concern the account, with their time and transaction hash. The events hash covers
+   * neither these nor the signer, so they are taken from the verified blocks.
    */
   async *#withLocations(selected: Selection[], signal: AbortSignal): AsyncGenerator<Event> {
     const read = ({ cursor }: Selection) =>
@@ -345,7 +361,9 @@ export class EventStream {
         const { cursor, events } = some[i];
         if (id !== cursor.id) throw new UnavailableError(`the events of block ${height} came from a different block`);
         const place = (index: number) => ({ height, time, index, tx: transactions[index].hash });
-        const placed = events.map(({ index, type, fields }) => ({ type, fields, ...place(index) }));
+        const placed = events
+          .filter(({ index, fields }) => this.#concernsAccount(fields, transactions[index]))
+          .map(({ index, type, fields }) => ({ type, fields, ...place(index) }));
         yield* withPosition(placed, id);
         this.#advance(cursor);
       }
