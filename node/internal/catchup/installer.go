@@ -73,6 +73,8 @@ type Installer struct {
 	// must then ask for a later snapshot, or the peers would keep offering the same one while the chain waits for this
 	// node.
 	uncertified atomic.Uint64
+
+	planner planner // used by Run, and by [Installer.watchDownload] while Run waits for it
 }
 
 // failedBlock identifies a committed block whose result this node cannot reproduce, and records why.
@@ -190,6 +192,7 @@ func (i *Installer) Run(ctx context.Context) {
 				r.cause, r.Height, r.Hash))
 			return
 		}
+		i.observeReplay()
 		pause, wanted := checkInterval, i.needsSnapshot()
 		if i.isObserver() {
 			pause, retry = observeInterval, observeInterval
@@ -218,6 +221,8 @@ func (i *Installer) Run(ctx context.Context) {
 				return
 			// The members have been asked to store a newer snapshot, so retry soon without backing off.
 			case errors.Is(err, fastsync.ErrNotStoredYet) && i.deps.Members != nil:
+			case errors.Is(err, errDropped):
+				i.deps.Logger.Info().Err(err).Msg("replaying blocks instead of installing a snapshot")
 			case errors.Is(err, ErrElected):
 				i.deps.Logger.Info().Err(err).Msg("aborted snapshot download")
 				pause, retry = retry, min(2*retry, maxRetryDelay) // each attempt may interrupt the takeover
@@ -241,8 +246,8 @@ func (i *Installer) isObserver() bool {
 
 // needsSnapshot reports whether this node should look for a snapshot. An observer does so whenever a peer is ahead of
 // it, and a follower whenever it cannot reproduce a block. If the sync mode allows it, a follower also looks for a
-// snapshot when it needs blocks that a peer has pruned, or lags by more than [Deps.SnapshotLag] and PreferBlocks
-// is not set. If the sync mode gives a start height, a node without blocks instead waits until a peer has reached that
+// snapshot when it needs blocks that a peer has pruned, or a peer is above [Installer.replayHeight] and PreferBlocks is
+// not set. If the sync mode gives a start height, a node without blocks instead waits until a peer has reached that
 // height.
 //
 // A node that returns after a long absence can win an election before it has found a snapshot, so an election winner
@@ -261,14 +266,34 @@ func (i *Installer) needsSnapshot() bool {
 	if i.cfg.Mode.From() > 0 {
 		return i.deps.Follower.HighestPeer() >= i.cfg.Mode.From()
 	}
-	local := i.deps.Chain.Height()
-	return i.needsPrunedBlocks(local) ||
-		!i.cfg.PreferBlocks && i.deps.Follower.HighestPeer() > local+i.deps.SnapshotLag
+	return i.needsPrunedBlocks() || !i.cfg.PreferBlocks && i.deps.Follower.HighestPeer() > i.replayHeight()
 }
 
-// needsPrunedBlocks reports whether a peer has pruned blocks that this node needs in order to advance from its final
-// height, local.
-func (i *Installer) needsPrunedBlocks(local block.Height) bool {
+// observeReplay reports the progress of the replay to the planner, and returns this node's final height.
+func (i *Installer) observeReplay() block.Height {
+	local := i.deps.Chain.Height()
+	i.planner.observe(time.Now(), local, i.deps.Follower.HighestPeer())
+	return local
+}
+
+// replayHeight returns the height up to which this node would rather replay blocks than download a snapshot.
+func (i *Installer) replayHeight() block.Height {
+	return i.deps.Chain.Height() + i.planner.replayLimit(i.deps.SnapshotLag)
+}
+
+// canReplay reports whether replaying blocks is an alternative to installing a snapshot.
+func (i *Installer) canReplay() bool {
+	return !i.isObserver() && !i.needsPrunedBlocks() && i.unreproducibleBlock().cause == nil && i.cfg.Mode.From() == 0
+}
+
+// lagAt returns the number of blocks by which a node at height h trails the highest peer.
+func (i *Installer) lagAt(h block.Height) block.Height {
+	return max(i.deps.Follower.HighestPeer(), h) - h
+}
+
+// needsPrunedBlocks reports whether a peer has pruned blocks that this node needs in order to advance.
+func (i *Installer) needsPrunedBlocks() bool {
+	local := i.deps.Chain.Height()
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.prunedBelow > local+1
@@ -304,9 +329,8 @@ func (i *Installer) findSnapshotOffer(ctx context.Context) (fastsync.Offer, erro
 	}
 	// The latest checkpoint of a fast chain can be many thousands of blocks old. A member that is far behind therefore
 	// asks for a newer one, and keeps replaying blocks in the meantime. A node that cannot replay takes any snapshot.
-	local := i.deps.Chain.Height()
-	least, canReplay := local+i.deps.SnapshotLag+1, !i.isObserver() && !i.needsPrunedBlocks(local)
-	if i.deps.Members != nil && canReplay && i.deps.Follower.HighestPeer() >= least+i.deps.SnapshotLag {
+	least, canReplay := i.replayHeight()+1, i.canReplay()
+	if i.deps.Members != nil && canReplay && i.lagAt(least) >= i.planner.replayLimit(i.deps.SnapshotLag) {
 		return i.deps.Snapshots.OfferAtLeast(ctx, least, 0)
 	}
 	offer, err := i.deps.Snapshots.LatestOffer(ctx)
@@ -316,25 +340,21 @@ func (i *Installer) findSnapshotOffer(ctx context.Context) (fastsync.Offer, erro
 	return offer, err
 }
 
-// checkWorthInstalling returns errReplayPreferred if the snapshot at height h is not worth transferring.
-//
-// The decision is based on the number of missing blocks. A node that lags by at most [Deps.SnapshotLag] replays
-// them. A node that lags further installs the snapshot, which at worst means transferring the difference from its
-// local state: a few Merkle tree nodes per missed transaction, without transaction bodies or signatures. That is
-// cheaper than fetching the blocks, except after a large genesis, which is itself a checkpoint.
+// checkWorthInstalling returns errReplayPreferred if the snapshot at height h is not worth trying. An offer does not
+// say how many bytes this node lacks, so only [Installer.watchDownload] can tell whether the download is faster.
 func (i *Installer) checkWorthInstalling(h block.Height) error {
-	local, blocked := i.deps.Chain.Height(), i.unreproducibleBlock().Height > 0
 	switch {
 	case h <= i.deps.Store.Committed().Height:
 		return fmt.Errorf("%w: the latest snapshot offered is at height %d, and this node is at height %d",
-			errReplayPreferred, h, local)
-	case i.isObserver(), i.needsPrunedBlocks(local), blocked, i.cfg.Mode.From() > 0, h > local+i.deps.SnapshotLag:
+			errReplayPreferred, h, i.deps.Chain.Height())
+	case !i.canReplay(), h > i.replayHeight():
 		return nil
 	}
 	return errReplayPreferred
 }
 
-// Install downloads the offered snapshot and installs it. Block fetching is suspended in the meantime.
+// Install downloads the offered snapshot and installs it. Block fetching is suspended in the meantime. Install gives up
+// if replaying the blocks turns out to be faster.
 //
 // If this node becomes the leader, or wins an election while the transfer is stuck, Install aborts and returns
 // ErrElected. No checkpoints are written during a transfer, and a leader that cannot write checkpoints soon stops
@@ -363,10 +383,11 @@ func (i *Installer) Install(ctx context.Context, offer fastsync.Offer) (err erro
 	wg.Go(func() { i.logProgress(ctx) })
 
 	log := i.deps.Logger
-	h := uint64(offer.Final.Block.Header.Height)
-	log.Info().Uint64("height", h).Uint64("local_height", uint64(i.deps.Chain.Height())).Strs("from", offer.Peers).
+	h, local := offer.Final.Block.Header.Height, i.deps.Chain.Height()
+	lagBefore := i.lagAt(local)
+	log.Info().Uint64("height", uint64(h)).Uint64("local_height", uint64(local)).Strs("from", offer.Peers).
 		Msg("started downloading snapshot from peers")
-	writer, snapshot, err := i.deps.Snapshots.Transfer(ctx, i.deps.Store, offer)
+	writer, snapshot, err := i.download(ctx, offer)
 	if err != nil {
 		return fmt.Errorf("snapshot at height %d: %w", h, err)
 	}
@@ -374,9 +395,11 @@ func (i *Installer) Install(ctx context.Context, offer fastsync.Offer) (err erro
 	if err := i.installFetchedSnapshot(ctx, snapshot); err != nil {
 		return err
 	}
-	p := i.deps.Snapshots.Progress()
-	log.Info().Uint64("height", uint64(snapshot.Final.Block.Header.Height)).Uint64("bytes", p.Bytes).
-		Uint64("nodes", p.Nodes).Dur("took", time.Since(started)).
+	h = snapshot.Final.Block.Header.Height // the transfer may have switched to a newer snapshot
+	p, lag := i.deps.Snapshots.Progress(), i.lagAt(h)
+	i.planner.onInstalled(h, lagBefore, lag)
+	log.Info().Uint64("height", uint64(h)).Uint64("bytes", p.Bytes).Uint64("nodes", p.Nodes).
+		Dur("took", time.Since(started)).Uint64("lag", uint64(lag)).
 		Msg("finished fast sync; resuming block replication")
 	return nil
 }

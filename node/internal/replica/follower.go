@@ -45,6 +45,8 @@ type follower struct {
 	wanted          block.Height
 	snapshotPending bool
 	refused         block.Height // height of a block that this node failed to reproduce
+	// interruptApply makes the running call of applyBlock, if any, stop waiting for a checkpoint.
+	interruptApply context.CancelFunc
 
 	extending sync.Mutex // held while the chain is extended or replaced
 	forked    error      // why the chain can never be extended again, or nil; guarded by extending
@@ -140,6 +142,11 @@ func (f *follower) fetchAndApply(ctx context.Context, from, to block.Height) err
 func (f *follower) applyBlock(ctx context.Context, b block.Final) (more bool, err error) {
 	f.extending.Lock()
 	defer f.extending.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	f.mu.Lock()
+	f.interruptApply = cancel
+	f.mu.Unlock()
 	if _, _, ok := f.nextRange(); !ok || b.Block.Header.Height != f.chain.Final().Height()+1 {
 		return false, nil
 	}
@@ -157,8 +164,15 @@ func (f *follower) applyBlock(ctx context.Context, b block.Final) (more bool, er
 	return true, err
 }
 
-// ReplaceChain replaces the chain with a snapshot whose state is already in the store.
+// ReplaceChain replaces the chain with a snapshot whose state is already in the store. Block fetching must be paused.
 func (f *follower) ReplaceChain(_ context.Context, s *blockstore.SnapshotInstall) error {
+	// A block that was applied during the download may be waiting for a checkpoint, which in turn waits for this
+	// install. The snapshot supersedes that checkpoint.
+	f.mu.Lock()
+	if f.interruptApply != nil && s.Final.Block.Header.Height > f.chain.Final().Height() {
+		f.interruptApply()
+	}
+	f.mu.Unlock()
 	f.extending.Lock()
 	defer f.extending.Unlock()
 	if f.forked != nil {
