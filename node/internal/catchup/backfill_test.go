@@ -16,6 +16,7 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/storetest"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/internal/catchup/pace/pacetest"
 	"github.com/baton-ha/baton/node/internal/health"
 )
 
@@ -176,3 +177,36 @@ type fakeChain struct {
 func (c fakeChain) KeptAbove() (block.Height, bool) { return c.indexed, c.indexed > 0 }
 
 func (c fakeChain) RetainFrom() (block.Height, error) { return max(c.retainFrom, 1), nil }
+
+// A backfill keeps to its share of the CPU on a starved machine, and runs at full speed on an idle machine.
+func TestBackfillIsPacedWhileStarved(t *testing.T) {
+	const batches, batchTime = 12, 100 * time.Millisecond
+	blocks := storetest.Chain(batches * batchBlocks)
+	took := func(timerDelay time.Duration) (d, paced time.Duration) {
+		synctest.Test(t, func(t *testing.T) {
+			s := storetest.Open(t, vfs.NewMem())
+			storetest.WriteChain(t, s, blocks[:1])
+			storetest.Install(t, s, blocks[len(blocks)-1])
+			cpu := &pacetest.CPU{SliceTime: batchTime}
+			cpu.SetDelay(timerDelay)
+			b := NewBackfill(Deps{Store: s, Chain: fakeChain{}, Archive: oldBlocks{blocks: blocks}, CPU: cpu})
+			started := time.Now()
+			for s.Base() > 1 {
+				if _, err := b.fetchNextBlocks(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(batchTime)
+			}
+			d, paced = time.Since(started), cpu.Used()
+		})
+		return d, paced
+	}
+	idle, _ := took(0)
+	if idle != batches*batchTime {
+		t.Errorf("the backfill took %v on an idle machine, want %v", idle, batches*batchTime)
+	}
+	if starved, paced := took(batchTime / 2); starved < 3*idle || paced != (batches-1)*batchTime {
+		t.Errorf("the backfill took %v on a starved machine, and paced %v; want at least %v, and all but one batch",
+			starved, paced, 3*idle)
+	}
+}

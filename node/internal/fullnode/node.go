@@ -245,7 +245,8 @@ func (n *Node) Connect(final *execution.FinalChain, role Role) (err error) {
 	})
 	n.Sync = fastsync.NewServer(fastsync.ServerConfig{
 		Store: n.Store, Chain: final, Signers: final, Cluster: n, Repairer: n.Repairer,
-		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), Logger: n.Logger("sync"),
+		ChainID: cfg.Genesis.ChainID, Genesis: genesis, Rate: int64(cfg.Sync.Rate), CPU: cfg.Machine.CPU,
+		Logger: n.Logger("sync"),
 	})
 	n.sampleHistory()
 	n.registerMetrics()
@@ -267,7 +268,7 @@ func (n *Node) CatchupDeps() catchup.Deps {
 	return catchup.Deps{
 		Store: n.Store, Chain: n.Final, Executor: n.Executor, Repairer: n.Repairer, Owner: n, Monitor: n.Monitor,
 		Follower: h.Follower, Election: h.Election, Members: h.Members, Snapshots: h.Snapshots, Archive: archive,
-		SnapshotLag: n.cfg.State.ShortInterval(), Backups: h.Backups, Logger: n.cfg.Logger,
+		SnapshotLag: n.cfg.State.ShortInterval(), Backups: h.Backups, CPU: n.cfg.Machine.CPU, Logger: n.cfg.Logger,
 	}
 }
 

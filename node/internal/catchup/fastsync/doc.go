@@ -92,9 +92,11 @@
 // # Server
 //
 // The server limits its concurrent requests and the bytes it sends per second, except for repair requests. It also
-// paces its state reads at that rate, in short slices, so that the node's API clients are not starved of CPU. Stored
-// states are protected from pruning while clients download them: until a minute after the last request, but for no
-// longer than an hour. A client that takes longer continues with a newer state.
+// paces its state reads at that rate, in short slices, so that the node's API clients are not starved of CPU. While the
+// machine is short of CPU time, it limits the CPU time of all long reads as well (package pace).
+//
+// Stored states are protected from pruning while clients download them: until a minute after the last request, but for
+// no longer than an hour. A client that takes longer continues with a newer state.
 //
 // # Failure handling
 //

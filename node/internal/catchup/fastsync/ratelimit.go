@@ -6,6 +6,7 @@ import (
 
 	limiter "golang.org/x/time/rate"
 
+	"github.com/baton-ha/baton/node/internal/catchup/pace"
 	"github.com/baton-ha/baton/node/internal/pkg/pubsub"
 )
 
@@ -63,7 +64,7 @@ const (
 	// minReadRate is the lower bound on the state read rate. It ensures that the server assembles its responses well
 	// before clients time out, even if the configured send rate is low.
 	minReadRate = 4 << 20
-	// readSlice is the number of state bytes that a request reads between pauses, about a millisecond's worth of work.
+	// readSlice is the number of bytes that a request reads between pauses, about a millisecond's worth of work.
 	readSlice = 32 << 10
 	// lookupBytes is the minimum charge for looking up an individual node. One lookup takes about as long as reading
 	// this many bytes of a subtree sequentially.
@@ -78,20 +79,38 @@ func readRateFor(bytesPerSecond int64) int64 {
 	return max(bytesPerSecond, minReadRate)
 }
 
-// readThrottle throttles the state reads of one request. Reading a state takes more CPU time than sending it, so
-// without pauses a few requests would occupy every core until their responses were complete, and would delay the node's
-// API clients.
+// readThrottle throttles the reads of one request. Reading data takes more CPU time than sending it, so without pauses
+// a few requests would occupy every core until their responses were complete, and would delay the node's heartbeats and
+// API clients. The first readSlice bytes are exempt, so that a replica that asks for the latest block never waits.
+//
+// The request's goroutine must call close when it has finished reading.
 type readThrottle struct {
-	rate  *rateLimiter
-	bytes int // bytes read since the last pause
+	rate     *rateLimiter // nil if only the CPU time is limited
+	pacer    *pace.Pacer
+	bytes    int    // bytes read since the last pause
+	endSlice func() // ends the pacer's current slice, if there is one
 }
 
-// charge records a read of the given size, and waits for the rate limiter after every readSlice bytes. It returns an
-// error if ctx is done while it waits.
+// charge records a read of the given size, and waits for the rate limiter and the pacer after every readSlice bytes. It
+// returns an error if ctx is done while it waits.
 func (p *readThrottle) charge(ctx context.Context, bytes int) error {
 	if p.bytes += bytes; p.bytes < readSlice {
 		return nil
 	}
 	p.bytes = 0
-	return p.rate.wait(ctx, readSlice)
+	p.close()
+	if p.rate != nil {
+		if err := p.rate.wait(ctx, readSlice); err != nil {
+			return err
+		}
+	}
+	p.endSlice = p.pacer.Begin(ctx)
+	return ctx.Err()
+}
+
+func (p *readThrottle) close() {
+	if p.endSlice != nil {
+		p.endSlice()
+		p.endSlice = nil
+	}
 }

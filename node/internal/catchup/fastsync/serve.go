@@ -170,7 +170,8 @@ func (s *Server) appendSubtree(ctx context.Context, st *openState, pos, from pos
 		return buf, nil, err
 	}
 	first, most := len(buf), s.maxResponse
-	throttle := readThrottle{rate: s.readRate}
+	throttle := readThrottle{rate: s.readRate, pacer: s.pacer}
+	defer throttle.close()
 	var ended error
 	err = m.Walk(pos, slices.Concat(pos, from), func(at, enc []byte) bool {
 		if len(buf) > first && len(buf)+4+len(enc)-first > most {
@@ -217,7 +218,8 @@ func (s *Server) serveNodes(r *http.Request, _ http.Header, buf []byte) (reply, 
 	if len(all) == 0 || all[0].Root != root {
 		return reply{}, statusErrorf(http.StatusNotFound, "snapshot not found")
 	}
-	n, throttle := 0, readThrottle{rate: s.readRate}
+	n, throttle := 0, readThrottle{rate: s.readRate, pacer: s.pacer}
+	defer throttle.close()
 	for line := range strings.Lines(string(body)) {
 		if n++; n > maxPositions {
 			return reply{}, statusErrorf(http.StatusBadRequest, "request lists more than %d positions", maxPositions)
@@ -252,6 +254,8 @@ func (s *Server) serveBlocks(r *http.Request, _ http.Header, buf []byte) (reply,
 		return reply{}, err
 	}
 	omitEvents := r.URL.Query().Get("events") == "0"
+	throttle := readThrottle{pacer: s.pacer}
+	defer throttle.close()
 	for h := from; h <= to && r.Context().Err() == nil; h++ {
 		f, err := s.cfg.Chain.Final(h)
 		if errors.Is(err, blockstore.ErrNotFinal) || errors.Is(err, blockstore.ErrPruned) {
@@ -267,6 +271,11 @@ func (s *Server) serveBlocks(r *http.Request, _ http.Header, buf []byte) (reply,
 			break
 		}
 		buf = appendFinalBlock(buf, f)
+		if h < to && r.URL.Path != pathRepair {
+			if err := throttle.charge(r.Context(), finalFrameBytes(f)); err != nil {
+				return reply{}, err
+			}
+		}
 	}
 	return rangeReply(r, from, buf)
 }
@@ -283,8 +292,8 @@ func rangeReply(r *http.Request, from block.Height, buf []byte) (reply, error) {
 	return reply{}, statusErrorf(http.StatusNotFound, "block %d is not final yet or has been pruned", from)
 }
 
-// serveRepair is like serveBlocks, but bypasses the rate limit because the requesting member cannot proceed without
-// the block.
+// serveRepair is like serveBlocks, but bypasses the rate limit and the pacer because the requesting member cannot
+// proceed without the block.
 func (s *Server) serveRepair(r *http.Request, head http.Header, buf []byte) (reply, error) {
 	out, err := s.serveBlocks(r, head, buf)
 	out.urgent = true
@@ -311,7 +320,8 @@ func (s *Server) serveHeaders(r *http.Request, _ http.Header, buf []byte) (reply
 	} else {
 		to = min(to, tip.Height)
 	}
-	read := 0
+	read, throttle := 0, readThrottle{pacer: s.pacer}
+	defer throttle.close()
 	for h := from; h <= to && r.Context().Err() == nil && len(buf) < chunkBytes-block.MaxHeaderBytes &&
 		read < maxHeaderScanBytes; h++ {
 		b, err := s.cfg.Store.Block(h)
@@ -323,6 +333,9 @@ func (s *Server) serveHeaders(r *http.Request, _ http.Header, buf []byte) (reply
 		}
 		read += b.Size()
 		buf = appendFrame(buf, b.Header.Encode())
+		if err := throttle.charge(r.Context(), b.Size()); err != nil {
+			return reply{}, err
+		}
 	}
 	return rangeReply(r, from, buf)
 }

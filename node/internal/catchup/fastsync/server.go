@@ -21,6 +21,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/blockstore/merkle"
+	"github.com/baton-ha/baton/node/internal/catchup/pace"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 	"github.com/baton-ha/baton/node/internal/transport/httpserver"
 )
@@ -42,6 +43,8 @@ type ServerConfig struct {
 	// Rate limits the total bytes per second sent to all clients, where 0 means unlimited. Members' repair requests
 	// are exempt.
 	Rate int64
+	// CPU is the machine on which the server paces its reads. If it is nil, the real CPU is used.
+	CPU pace.CPU
 	// MaxRequests limits the number of concurrent requests. It applies separately to members and to other clients.
 	// Excess requests receive status 503. The default is 8.
 	MaxRequests int
@@ -91,6 +94,7 @@ type Server struct {
 	mux         *http.ServeMux
 	rate        *rateLimiter
 	readRate    *rateLimiter // limits state reads; see readThrottle
+	pacer       *pace.Pacer
 	pruneLock   *pruneLock
 	cache       *stateCache
 	bodies      sync.Pool // reusable response buffers, of type *[]byte
@@ -122,8 +126,8 @@ func NewServer(cfg ServerConfig) *Server {
 	invariant(err == nil, "compressor: %v", err)
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), rate: newRateLimiter(cfg.Rate),
-		readRate: newRateLimiter(readRateFor(cfg.Rate)),
-		members:  fairshare.NewPool(int64(cfg.MaxRequests)), others: fairshare.NewPool(int64(cfg.MaxRequests)),
+		readRate: newRateLimiter(readRateFor(cfg.Rate)), pacer: pace.New(cfg.CPU),
+		members: fairshare.NewPool(int64(cfg.MaxRequests)), others: fairshare.NewPool(int64(cfg.MaxRequests)),
 		pruneLock: &pruneLock{chain: cfg.Chain, idle: pruneLockIdle, max: pruneLockMax},
 		cache:     &stateCache{store: cfg.Store}, encoder: zip, conns: newConnListener(), maxResponse: chunkBytes,
 		bodyTimeout: grace,
