@@ -236,6 +236,7 @@ func (p *process) configure(cfg processor.Config) processor.Config {
 	cfg.Apps = p.apps
 	cfg.Machine = fullnode.Machine{
 		Net: p.host, Disk: p.disk, Clock: p.clock, Rand: newRandom(p.m.random, p.number).int64N, Workers: p.m.workers,
+		CPU: cfg.Machine.CPU,
 	}
 	return cfg
 }

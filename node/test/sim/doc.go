@@ -53,7 +53,8 @@
 // With -promises, nodes are alive but of little use: they refuse blocks, lag behind, have full disks, or have links
 // that fail in one direction or only for large packets ([RandomPromisePlan]). During or shortly after these faults, the
 // operator stops a node that `check --stop` approves, and the chain must commit again within ten election timeouts.
-// Every node and replica that has been ready for a few seconds must serve a read and a payment.
+// Every node and replica that has been ready for a few seconds must serve a read and a payment. In a third of these
+// runs, a node then returns under sustained load, and must become ready while the load continues.
 //
 // TestSenders runs payment services built on the Go client's Sender under the same faults, on a chain with fees. The
 // services share accounts, crash and restart, and each caller's result is compared with the chain.

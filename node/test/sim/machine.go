@@ -38,6 +38,8 @@ type machine struct {
 	startedIn atomic.Pointer[checker.History]
 	// otherHistory is set while the machine's data directory contains blocks that the cluster lacks.
 	otherHistory atomic.Bool
+	// replayTime is the least time that [slowApp] takes for a block that is final elsewhere, in nanoseconds.
+	replayTime atomic.Int64
 	// diverges and slowExecution are the faults of [process.diverge] and [slowApp]. They require Plan.Diverges.
 	diverges, slowExecution atomic.Bool
 	snapshots               []snapshot    // oldest first

@@ -59,6 +59,9 @@ func RandomPromisePlan(seed uint64) *Plan {
 	}
 	p.For += time.Second
 	p.add(rng, &promiseKind, p.For)
+	if rng.IntN(3) == 0 {
+		p.add(rng, &returnKind, p.For)
+	}
 	return p
 }
 

@@ -57,6 +57,9 @@ func (a *slowApp) admit(ctx *chain.Context, tx chain.TxInfo) error {
 	if a.p.m.slowExecution.Load() && h <= c.highest.Load() && a.delayed.Swap(h) != h {
 		wait.Sleep(a.p.ctx, stalledReplay)
 	}
+	if d := a.p.m.replayTime.Load(); d > 0 && h <= c.highest.Load() && a.delayed.Swap(h) != h {
+		wait.Sleep(a.p.ctx, time.Duration(d))
+	}
 	return a.p.diverge(ctx, tx)
 }
 
