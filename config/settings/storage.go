@@ -106,8 +106,8 @@ func (s *Scrub) check(p *Problems) {
 // Sync is the sync section, which configures how the node fetches the chain from other nodes and serves it to them.
 type Sync struct {
 	// Mode determines how a new or lagging node catches up. "state" installs the latest state snapshot that other
-	// nodes offer, "block" executes every block since genesis, and "from:HEIGHT" installs the state at that height and
-	// executes every later block.
+	// nodes offer, unless the node has blocks and replays the rest sooner. "block" executes every block since genesis,
+	// and "from:HEIGHT" installs the state at that height and executes every later block.
 	Mode Mode `json:"mode"`
 	// Pin identifies a block that you trust. The node stops if its own chain, or a chain that another node offers, has
 	// a different block at that height.
@@ -117,7 +117,7 @@ type Sync struct {
 	Listen string `json:"listen"`
 	// Rate limits the total bandwidth that the node uses to help other nodes catch up. Keep it well above the rate at
 	// which the chain grows (limits.growth_rate), or they may never finish. Requests from members that are repairing
-	// corrupt data are exempt. 0 means no limit.
+	// corrupt data are exempt. 0 means no limit. A node that is short of CPU time sends less.
 	Rate int `json:"rate" unit:"bytes per second" reload:"yes"`
 	// Sources lists the sync.listen URLs of nodes from which to fetch the chain, in addition to the cluster members.
 	Sources []string `json:"sources"`
