@@ -24,9 +24,13 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/localnet"
+	"github.com/baton-ha/baton/node/modules/index/indextest"
 )
 
-var benchBinary = flag.String("baton", repository+"/bin/baton", "the binary that the benchmarks run")
+var (
+	benchBinary   = flag.String("baton", repository+"/bin/baton", "the binary that the benchmarks run")
+	benchPostgres = flag.Bool("postgres", false, "benchmark the webhook with PostgreSQL instead of SQLite")
+)
 
 // readersBench is a cluster of one processor and one indexer, with accounts that pay at a steady rate.
 type readersBench struct {
@@ -38,8 +42,8 @@ type readersBench struct {
 func newReadersBench(b *testing.B) *readersBench {
 	b.Helper()
 	r := &readersBench{Cluster: localnet.NewCluster(), b: b}
-	b.Cleanup(r.Close)
 	opts := provision.InitOptions{Out: b.TempDir(), Nodes: 1, Indexers: 1, Fund: map[string]map[string]string{}}
+	b.Cleanup(r.Close)
 	for range 50 {
 		key := config.NewKey()
 		r.keys = append(r.keys, key)
@@ -75,7 +79,7 @@ func (r *readersBench) pay(rate int, d time.Duration) int {
 	for i, key := range r.keys {
 		senders[i] = c.NewSender(key)
 	}
-	message := fmt.Appendf(nil, `{"type":"transfer","to":"%x","asset":"native","amount":"1"}`, config.PublicKey(r.keys[0]))
+	message := fmt.Appendf(nil, `{"type":"transfer","to":"%x","asset":"native","amount":"1"}`, config.PublicKey(config.NewKey()))
 	var payments sync.WaitGroup
 	for i, started := 0, time.Now(); i < count; i++ {
 		time.Sleep(time.Until(started.Add(time.Duration(i) * interval)))
@@ -140,6 +144,9 @@ func BenchmarkIdleSubscribers(b *testing.B) {
 func BenchmarkHeaderReplay(b *testing.B) {
 	r := newReadersBench(b)
 	r.pay(10_000, 5*time.Second)
+	_, err := r.Nodes[0].Terminate(b.Context(), patience)
+	r.must(errors.Join(err, r.Nodes[0].Start())) // so that no block is cached
+	r.pay(1, time.Second)
 	var status api.Status
 	r.must(r.Nodes[0].GetJSON(b.Context(), time.Minute, "/v1/status", &status))
 	before := r.cpuTime()
@@ -173,6 +180,12 @@ func BenchmarkWebhookDelay(b *testing.B) {
 	}))
 	defer receiver.Close()
 	indexer := r.Roles[0]
+	var database string
+	if *benchPostgres {
+		var err error
+		database, err = indextest.NeedPostgres(b).NewDatabase(b.Context())
+		r.must(errors.Join(err, indexer.Configure("index", "database", database)))
+	}
 	r.must(errors.Join(os.WriteFile(filepath.Join(indexer.Dir, "secret"), []byte("0123456789abcdef"), 0o600),
 		indexer.Configure("index", "webhooks", []config.Webhook{
 			{Name: "till", URL: receiver.URL, Secret: "file:secret", BatchBytes: 100_000},
@@ -184,6 +197,9 @@ func BenchmarkWebhookDelay(b *testing.B) {
 	}
 	paid := len(r.keys)
 	await(paid)
+	if *benchPostgres { // the planner now takes the tables for small
+		r.must(indextest.Exec(b.Context(), database, "ANALYZE"))
+	}
 	for b.Loop() {
 		longestMs.Store(0)
 		paid += r.pay(1000, 20*time.Second)

@@ -188,6 +188,18 @@ type writeTx struct {
 	prepared map[string]*sql.Stmt // closed automatically when the transaction ends
 }
 
+// indexSettings disables sequential scans in a PostgreSQL transaction. Otherwise a plan that was prepared while a table
+// was small would keep scanning the whole table as it grows.
+const indexSettings = `SET LOCAL enable_seqscan = off; SET LOCAL jit = off; `
+
+// preferIndexes applies indexSettings to a transaction that reads.
+func (d *database) preferIndexes(ctx context.Context, tx *sql.Tx) (err error) {
+	if d.postgres != nil {
+		_, err = tx.ExecContext(ctx, indexSettings)
+	}
+	return err
+}
+
 // lockTimeout is how long a writer waits for a PostgreSQL lock. After a timeout, it terminates any stalled writers
 // (see terminateStalledWriters) and retries.
 const lockTimeout = "3s"
@@ -205,10 +217,7 @@ func (d *database) withWriteTx(ctx context.Context, fn func(*writeTx) error) err
 	}
 	defer tx.Rollback() //nolint:errcheck // it fails after a commit, and with a broken connection
 	if d.postgres != nil {
-		// Disable sequential scans. Otherwise a plan that was prepared while a table was small would keep scanning the
-		// whole table as it grows.
-		const settings = `SET LOCAL enable_seqscan = off; SET LOCAL jit = off; SET LOCAL synchronous_commit = off;
-			SET LOCAL lock_timeout = '` + lockTimeout + `'`
+		const settings = indexSettings + `SET LOCAL synchronous_commit = off; SET LOCAL lock_timeout = '` + lockTimeout + `'`
 		if _, err := tx.ExecContext(ctx, settings); err != nil {
 			return err
 		}

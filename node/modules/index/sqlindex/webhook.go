@@ -73,7 +73,8 @@ type webhookProgress struct {
 type webhookJob struct {
 	*index
 	*Webhook
-	at webhookProgress // as read by the latest call to prepare
+	// stored is the row that prepare has read, and at is the progress that follows from it and from the cursor.
+	stored, at webhookProgress
 }
 
 // prepare waits until the webhook's cursor exists, and reads the webhook's progress. blockJob creates the cursor before
@@ -86,14 +87,15 @@ func (j *webhookJob) prepare(ctx context.Context, p *position) (bool, error) {
 	}
 	ctx, cancel := j.db.withShortTimeout(ctx)
 	defer cancel()
-	j.at = webhookProgress{}
+	j.stored = webhookProgress{}
 	err := j.db.writer.QueryRowContext(ctx,
 		`SELECT height, next_event, retry_at_ms FROM webhook_progress WHERE name = $1`, j.Name).
-		Scan(&j.at.height, &j.at.nextEvent, &j.at.retryAtMs)
+		Scan(&j.stored.height, &j.stored.nextEvent, &j.stored.retryAtMs)
 	if err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return false, err
 	}
-	if j.at.height != c.height || j.BatchBytes == 0 { // an operator or an older indexer may have moved the cursor
+	// An operator or an older indexer may have moved the cursor.
+	if j.at = j.stored; j.at.height != c.height || j.BatchBytes == 0 {
 		j.at.height, j.at.nextEvent = c.height, 0
 	}
 	if retryAt := time.UnixMilli(j.at.retryAtMs); time.Now().Before(retryAt) {
@@ -125,7 +127,7 @@ func (j *webhookJob) advance(ctx context.Context, p *position) error {
 		if err := tx.moveCursor(saving, j.cursor(), from, cursor{done.height, from.writer}); err != nil {
 			return err
 		}
-		if done.nextEvent == 0 && j.at.nextEvent == 0 && done.retryAtMs == j.at.retryAtMs {
+		if done.nextEvent == 0 && j.stored.nextEvent == 0 && done.retryAtMs == j.stored.retryAtMs {
 			return nil
 		}
 		_, err := tx.ExecContext(saving, `INSERT INTO webhook_progress VALUES ($1, $2, $3, $4) ON CONFLICT (name)

@@ -42,6 +42,9 @@ func (j *webhookJob) readWaiting(ctx context.Context, p *position,
 	defer cancel()
 	end = webhookProgress{height: min(p.height(), j.at.height+searchBlocks), retryAtMs: j.at.retryAtMs}
 	err = j.db.withReadTx(ctx, func(tx *sql.Tx) error {
+		if err := j.db.preferIndexes(ctx, tx); err != nil {
+			return err
+		}
 		if err := j.checkSnapshot(ctx, tx, p); err != nil {
 			return err
 		}
@@ -107,10 +110,9 @@ func (e *waitingEvent) position() string {
 // buildEventQuery builds the query for [webhookJob.readEvents].
 func (j *webhookJob) buildEventQuery(to block.Height, limit int) (query string, args []any) {
 	args = []any{int64(j.at.height + 1), int64(to), j.at.nextEvent}
-	query = `SELECT e.Height, e.event_index, b.hash, b.time_ms, t.hash, e.tx_index, e.type, e.fields
+	query = `SELECT e.height, e.event_index, b.hash, b.time_ms, t.hash, e.tx_index, e.type, e.fields
 		FROM events e JOIN transactions t USING (height, tx_index) JOIN blocks b USING (height)
-		WHERE e.Height BETWEEN $1 AND $2 AND t.height BETWEEN $1 AND $2 AND b.height BETWEEN $1 AND $2
-		AND (e.Height > $1 OR e.event_index >= $3)`
+		WHERE e.height BETWEEN $1 AND $2 AND (e.height > $1 OR e.event_index >= $3)`
 	if j.Account != nil {
 		args = append(args, j.Account.String(), `"`+j.Account.String()+`"`)
 		// LIKE would ignore case in SQLite.
@@ -126,5 +128,5 @@ func (j *webhookJob) buildEventQuery(to block.Height, limit int) (query string, 
 	if len(types) > 0 {
 		query += " AND e.type IN (" + strings.Join(types, ", ") + ")"
 	}
-	return query + " ORDER BY e.Height, e.tx_index, e.event_index LIMIT " + strconv.Itoa(limit), args
+	return query + " ORDER BY e.height, e.tx_index, e.event_index LIMIT " + strconv.Itoa(limit), args
 }
