@@ -68,15 +68,7 @@ type BlockEvent struct {
 }
 
 // NewBlockEvent returns the event for b.
-func NewBlockEvent(b *block.Block) *BlockEvent {
-	return BlockEventOf(&b.Header, func(yield func([]byte) bool) {
-		for _, tx := range b.Txs {
-			if !yield(tx.Payload) {
-				return
-			}
-		}
-	})
-}
+func NewBlockEvent(b *block.Block) *BlockEvent { return BlockEventOf(&b.Header, b.Payloads()) }
 
 // BlockEventOf returns the event for the block with header h, and transactions with the given payloads.
 func BlockEventOf(h *block.Header, payloads iter.Seq[[]byte]) *BlockEvent {
