@@ -229,22 +229,32 @@ test('a compressing proxy passes the stream, and the client reports an outage', 
   await assertReceived({ got }, await eventsOnChain(nodes[0]));
 });
 
-test('eight tabs with two streams each can pay through one address', { timeout }, async (t) => {
+// startShopPage starts a node and a browser. `open` returns a new tab, in which /client.js is the client.
+async function startShopPage(t) {
   const library = await bundle(path.join(clientDir, 'dist/index.js'));
   const pages = express()
     .get('/client.js', (_, response) => response.type('js').send(library))
     .get('/', (_, response) => response.send('<!doctype html><title>shop</title>'));
   const origin = await listen(t, pages);
-  const { cluster, nodes } = await start(t, 1, { origins: [origin] });
-  const keyFile = await readFile(cluster.key.file, 'utf8');
+  const started = await start(t, 1, { origins: [origin] });
   const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ['--no-sandbox', '--no-proxy-server'] });
   t.after(() => browser.close());
   const context = await browser.newContext();
+  async function open() {
+    const tab = await context.newPage();
+    await tab.goto(origin);
+    return tab;
+  }
+  return { ...started, open };
+}
+
+test('eight tabs with two streams each can pay through one address', { timeout }, async (t) => {
+  const { cluster, nodes, open } = await startShopPage(t);
+  const keyFile = await readFile(cluster.key.file, 'utf8');
   const tabs = [];
   while (tabs.length < 8) {
-    const tab = await context.newPage();
+    const tab = await open();
     tabs.push(tab);
-    await tab.goto(origin);
     await tab.evaluate(
       async ([nodes, keyFile, payment]) => {
         const { Client, keyFromFile } = await import('/client.js');
@@ -271,4 +281,17 @@ test('eight tabs with two streams each can pay through one address', { timeout }
     await until('both streams have all payments', async () => (await heights()).every((got) => got.length >= all.length));
     assert.deepEqual(await heights(), [all, all]);
   }
+});
+
+test('a stream works in a page that may not use locks', { timeout }, async (t) => {
+  const { nodes, sender, open } = await startShopPage(t);
+  await sender.send([payment]);
+  const height = await (await open()).evaluate(async (nodes) => {
+    // A browser does this if the user has blocked cookies.
+    navigator.locks.request = () => Promise.reject(new DOMException('The request was denied.', 'SecurityError'));
+    const { Client } = await import('/client.js');
+    const events = new Client({ nodes }).events({ from: 1, signal: AbortSignal.timeout(60_000) });
+    return (await events.next()).value?.height;
+  }, nodes);
+  assert.equal(height, 1);
 });

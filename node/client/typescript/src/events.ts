@@ -320,8 +320,9 @@ export class EventStream {
       const { goal, selected } = download;
       while (download.last.height < goal.height) {
         const patienceMs = catchUpMs * 2 ** this.#timeouts;
-        if (!(await pause(signal, patienceMs, next))) {
-          if (!signal.aborted && this.#turns.hasWaitedWithin(patienceMs)) continue;
+        for (const since = this.#turns.now(); !(await pause(signal, patienceMs, next)); ) {
+          // The time that the stream spends waiting for its turn is not the node's fault.
+          if (!signal.aborted && this.#turns.now() - since < patienceMs / 2) continue;
           this.#timeouts++;
           throw new UnavailableError(`${node} did not send the latest events in time`);
         }

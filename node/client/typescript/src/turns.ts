@@ -26,12 +26,26 @@ function acquire(origin: string, signal: AbortSignal): Promise<string> {
 
 /** The turns of one event stream. */
 export class Turns {
-  /** When the stream last received a connection, or Infinity while it is waiting for one. */
-  #grantedAt = -Infinity;
+  #waitedMs = 0;
+  #waitingSince: number | undefined;
 
-  /** Reports whether the stream has had to wait for its turn within the last `ms`. */
-  hasWaitedWithin(ms: number): boolean {
-    return performance.now() - this.#grantedAt < ms;
+  /** Returns the time on a clock that stands still while the stream waits for its turn, in milliseconds. */
+  now(): number {
+    return (this.#waitingSince ?? performance.now()) - this.#waitedMs;
+  }
+
+  /** Like `acquire`, but returns undefined if the page may not use locks, for example because cookies are blocked. */
+  async #awaitTurn(origin: string, signal: AbortSignal): Promise<string | undefined> {
+    const since = (this.#waitingSince = performance.now());
+    try {
+      return await acquire(origin, signal);
+    } catch {
+      signal.throwIfAborted();
+      return undefined;
+    } finally {
+      this.#waitedMs += performance.now() - since;
+      this.#waitingSince = undefined;
+    }
   }
 
   /** Yields the frames of the stream at `url`, over as many connections from `open` as it takes. */
@@ -40,18 +54,18 @@ export class Turns {
     parent: AbortSignal,
     open: (url: string, signal: AbortSignal) => AsyncGenerator<Frame, never>,
   ): AsyncGenerator<Frame, never> {
-    // Node.js has no such limit, and a page without TLS or an origin has no locks.
-    if (!globalThis.isSecureContext || globalThis.origin === 'null') return yield* open(url, parent);
+    // Node.js has no such limit, and a page without TLS has no locks.
+    if (!globalThis.isSecureContext) return yield* open(url, parent);
     for (const target = new URL(url, globalThis.location.href); ; ) {
       const { signal, end } = childSignal(parent);
       try {
-        this.#grantedAt = Infinity;
-        const lock = await acquire(target.origin, signal);
-        this.#grantedAt = performance.now();
+        const lock = await this.#awaitTurn(target.origin, signal);
+        if (lock === undefined) return yield* open(target.href, signal);
+        const grantedAt = performance.now();
         let received = 0;
         const giveWay = async () => {
           // The first frame only repeats the position, so a turn that ended before the second would gain nothing.
-          if (received < 2 || this.hasWaitedWithin(turnMs)) return;
+          if (received < 2 || performance.now() - grantedAt < turnMs) return;
           if ((await navigator.locks.query()).pending?.some(({ name }) => name === lock)) end();
         };
         // The timer covers a subscriber that has stopped reading, and the heartbeats a hidden tab, whose timers are slow.
