@@ -144,3 +144,30 @@ func TestBalancersFinishAReload(t *testing.T) {
 		})
 	}
 }
+
+// nginx has no health checks, so a refused read must take a replica out of service.
+func TestNginxAvoidsAReplicaThatIsNotReady(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	w, nginx := makeCluster(t), balancers["nginx"]
+	addrs := startFakeReplicas(t, func(replica int, resp http.ResponseWriter, _ *http.Request) {
+		if replica == 0 {
+			resp.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	fill := func(text, dir string) string {
+		return nginx.fill(strings.ReplaceAll(text, "fail_timeout=1s", "fail_timeout=1h"), dir)
+	}
+	url := startBalancer(t, nginx.file, addrs, w.host, fill, nginx.command...)
+	w.until("the balancer serves", func() bool { return serves(url) })
+	for i := range 10 {
+		method, path := http.MethodPost, "/v1/transactions"
+		if i < len(addrs) {
+			method, path = http.MethodGet, "/v1/accounts/ab"
+		}
+		if got := statusOf(t, method, url+path); got != http.StatusOK {
+			t.Errorf("%s %s: got %d", method, path, got)
+		}
+	}
+}
