@@ -164,6 +164,9 @@ func formatBestCopy(p *cmdutil.Program, o *recovery.Overview, chainID string) st
 		flags += " --from blocks"
 		intro = fmt.Sprintf("\nThe replica %s at %s may have blocks that the disks lack. Run there:\n  %s block export "+
 			"%s\nCopy the file to %s.", r.ID, r.Addr, p.Program, r.ExportFlags, best.Node) + intro
+		if r.Chain == nil {
+			intro += "Stop the replica after the export, because it does not report its height. "
+		}
 		if r.ReplacesDisk {
 			intro += "The file replaces its chain, so move its data directory aside once it has stopped, and keep " +
 				"the directory. "

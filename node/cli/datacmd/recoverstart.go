@@ -86,6 +86,7 @@ func newRecoverStartCmd(p *cmdutil.Program) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			p.Warn(cmd, formation.Warnings)
 			err = createPrefix(cmd.Context(), p, files.Config, cfg.Executor.GenesisSource(), formation)
 			if err != nil {
 				p.Warn(cmd, []string{"this cluster could not be recorded in the backup store, so a restore would " +

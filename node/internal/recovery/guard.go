@@ -10,7 +10,8 @@ import (
 // bridge that pays withdrawals.
 type Guard interface {
 	// CheckRecovery returns an error that tells the operator which sources are missing, or nil if plan is safe.
-	CheckRecovery(plan Plan) error
+	// A warning states an assumption that the guard could not verify.
+	CheckRecovery(plan Plan) (warning string, err error)
 }
 
 // Plan describes the chain from which a recovery is about to continue.
@@ -20,7 +21,8 @@ type Plan struct {
 	// Directories are the intact data directories whose final blocks the chain contains. The first is that of the
 	// recovering node, and has only a Name.
 	Directories []Source
-	// Rollback is set if the operator undoes blocks on purpose, in which case no source may be added.
+	// Rollback is set if the operator undoes blocks on purpose, or repeats such a recovery that has not finished. No
+	// source may be added then.
 	Rollback bool
 }
 
@@ -30,8 +32,10 @@ func (a *Agent) checkGuards(state *statemachine.State, local []*NodeStatus, o *O
 	if state == nil {
 		return nil // there is no chain, which the caller reports
 	}
-	plan := Plan{State: state, Rollback: o.isRollback()}
-	if len(local[0].Problems) == 0 {
+	own := local[0]
+	unfinished := own.Formation != nil && own.Formation.Term > own.Served && own.Formation.Lineage.Rollback
+	plan := Plan{State: state, Rollback: o.isRollback() || unfinished}
+	if len(own.Problems) == 0 {
 		plan.Directories = []Source{{Name: a.cfg.DataDir}}
 	}
 	for _, s := range o.Sources {
@@ -43,8 +47,12 @@ func (a *Agent) checkGuards(state *statemachine.State, local []*NodeStatus, o *O
 		}
 	}
 	for _, g := range o.Guards {
-		if err := g.CheckRecovery(plan); err != nil {
+		warning, err := g.CheckRecovery(plan)
+		if err != nil {
 			return fmt.Errorf("%w: %w", ErrRefused, err)
+		}
+		if warning != "" {
+			a.warnings = append(a.warnings, warning)
 		}
 	}
 	return nil

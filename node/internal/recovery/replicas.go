@@ -52,7 +52,10 @@ type ReplicaCopy struct {
 // replicaAheadOf returns the replica with the best chain among those that may hold a block which disk lacks, or nil.
 func replicaAheadOf(disk *NodeStatus, reports []cluster.ReplicaReport, backups Backups) *ReplicaCopy {
 	ahead := slices.DeleteFunc(slices.Clone(reports), func(r cluster.ReplicaReport) bool {
-		return r.Chain != nil && (!disk.lacksBlocksOf(r.Chain) || backups.hasUndone(r.Chain.Served, r.Chain.Height))
+		if r.Chain == nil { // only stopping such a replica ends the refusal
+			return r.AgeMs > listenDuration.Milliseconds()
+		}
+		return !disk.lacksBlocksOf(r.Chain) || backups.hasUndone(r.Chain.Served, r.Chain.Height)
 	})
 	if len(ahead) == 0 {
 		return nil

@@ -3,6 +3,7 @@ package bridge
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -18,32 +19,37 @@ const lostWithdrawalsGuide = "bridge/INCIDENTS.md#withdrawals-in-lost-blocks"
 
 // CheckRecovery implements [recovery.Guard]. A payment needs K of the N approvers, and each stores a withdrawal's block
 // before it signs. Any N-K+1 of their directories therefore contain every payable withdrawal (PROTOCOL B27).
-func (module) CheckRecovery(plan recovery.Plan) error {
+func (module) CheckRecovery(plan recovery.Plan) (warning string, err error) {
 	if found, err := hasBridges(plan.State); err != nil || !found {
-		return err
+		return "", err
 	}
 	if plan.Rollback {
-		return errors.New("this chain has a bridge, and a rollback does not undo its payouts: stop the services that " +
-			"send withdrawals, add `--force bridge`, and then follow " + lostWithdrawalsGuide)
+		return "", errors.New("this chain has a bridge, and a rollback does not undo its payouts: stop the services " +
+			"that send withdrawals, add `--force bridge`, and then follow " + lostWithdrawalsGuide)
 	}
 	set := plan.State.Approvers()
 	missing, unnamed, err := findApprovers(set, plan)
 	if err != nil {
-		return err
+		return "", err
 	}
-	needed, found := len(set.PublicKeys)-set.Quorum+1, len(set.PublicKeys)-len(missing)+unnamed
-	if found >= needed {
-		return nil
+	needed, named := len(set.PublicKeys)-set.Quorum+1, len(set.PublicKeys)-len(missing)
+	switch {
+	case named >= needed:
+		return "", nil
+	case named+len(unnamed) >= needed:
+		return fmt.Sprintf("an earlier release wrote %s, so it was assumed that %d of these directories belong to "+
+			"approvers: if not, follow %s before you admit clients", strings.Join(unnamed, ", "), needed-named,
+			lostWithdrawalsGuide), nil
 	}
 	addresses := make([]string, len(missing))
 	for i, account := range missing {
 		address, _ := account.EVMAddress()
 		addresses[i] = address.String()
 	}
-	return fmt.Errorf("the bridge may have paid withdrawals from blocks that only its approvers hold, so the data "+
-		"directories of %d of the %d approvers are required, but the sources include %d: stop approvers (%s), copy "+
-		"their directories here, and add `--from DIR` for each (`--force bridge` could pay a withdrawal twice, see %s)",
-		needed, len(set.PublicKeys), found, strings.Join(addresses, ", "), lostWithdrawalsGuide)
+	return "", fmt.Errorf("the bridge may have paid withdrawals from blocks that only its approvers hold, so the "+
+		"data directories of %d of the %d approvers are required, but the sources include %d: stop approvers (%s), "+
+		"copy their directories here, and add `--from DIR` for each (`--force bridge` could pay a withdrawal twice, "+
+		"see %s)", needed, len(set.PublicKeys), named+len(unnamed), strings.Join(addresses, ", "), lostWithdrawalsGuide)
 }
 
 func hasBridges(state *statemachine.State) (bool, error) {
@@ -55,31 +61,29 @@ func hasBridges(state *statemachine.State) (bool, error) {
 	return len(bridges) > 0, err
 }
 
-// findApprovers returns the members of set that own none of the plan's directories. unnamed is the number of other
+// findApprovers returns the members of set that own none of the plan's directories. unnamed lists the other
 // directories that do not record an owner, and that could be an approver's. Copies of one directory count once.
-func findApprovers(set chain.SignerSet, plan recovery.Plan) (missing []chain.PublicKey, unnamed int, err error) {
+func findApprovers(set chain.SignerSet, plan recovery.Plan) (missing []chain.PublicKey, unnamed []string, _ error) {
 	missing = slices.Clone(set.PublicKeys)
-	named, candidates := map[[16]byte]bool{}, map[[16]byte]bool{}
+	named, candidates := map[[16]byte]bool{}, map[[16]byte]string{}
 	for _, dir := range plan.Directories {
 		owner, recorded, err := roles.ReadOwner(dir.Name)
 		if err != nil {
-			return nil, 0, err
+			return nil, nil, err
 		}
 		missing = slices.DeleteFunc(missing, func(account chain.PublicKey) bool { return account.String() == owner })
 		if r := dir.Directory; r != nil {
 			snapshot, errSnapshot := r.UntrustedSnapshot()
 			id, errID := r.DirID()
 			if err := errors.Join(errSnapshot, errID); err != nil {
-				return nil, 0, fmt.Errorf("%s: %w", dir.Name, err)
+				return nil, nil, fmt.Errorf("%s: %w", dir.Name, err)
 			}
 			named[id] = named[id] || recorded
-			candidates[id] = r.Election() == nil && snapshot == 0 // a replica that has executed every block (B13)
+			if r.Election() == nil && snapshot == 0 { // a replica that has executed every block (B13)
+				candidates[id] = dir.Name
+			}
 		}
 	}
-	for id, candidate := range candidates {
-		if candidate && !named[id] {
-			unnamed++
-		}
-	}
-	return missing, unnamed, nil
+	maps.DeleteFunc(candidates, func(id [16]byte, _ string) bool { return named[id] })
+	return missing, slices.Sorted(maps.Values(candidates)), nil
 }

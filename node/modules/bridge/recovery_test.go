@@ -87,11 +87,13 @@ func TestRestoreRequiresApprovers(t *testing.T) {
 	}
 	behind, signer := approvers[0].Data, approvers[1].Data
 
-	_, recoverFrom := restore("--to", fmt.Sprint(saved.Height))
+	dir, recoverFrom := restore("--to", fmt.Sprint(saved.Height))
 	if refusal := mustFail(t, recoverFrom()...); strings.Contains(refusal, "--from") {
 		t.Errorf("a rollback advises adding the blocks that it undoes: %s", refusal)
 	}
 	mustSucceed(t, append(recoverFrom(), "--force", "bridge")...)
+	again := []string{"recover", "start", "--config", dir + "/config.json", "--chain-id", b.Genesis.ChainID}
+	clitest.MustContain(t, mustFail(t, again...), "a rollback does not undo its payouts")
 
 	// The directories of an earlier release do not record their owner.
 	unnamed := []string{copyDir(t, behind), copyDir(t, behind), copyDir(t, signer)}
@@ -101,9 +103,13 @@ func TestRestoreRequiresApprovers(t *testing.T) {
 	_, recoverFrom = restore()
 	clitest.MustContain(t, mustFail(t, recoverFrom(unnamed[:2]...)...), "include 1")
 	clitest.MustContain(t, mustFail(t, recoverFrom(behind, unnamed[0])...), "include 1")
-	mustSucceed(t, recoverFrom(unnamed...)...)
+	var out strings.Builder
+	if status := batonProgram().Execute(t.Context(), recoverFrom(unnamed...), &out, &out); status != 0 ||
+		!strings.Contains(out.String(), "assumed that 2 of these directories") {
+		t.Errorf("got status %d, want a recovery that states its assumption:\n%s", status, &out)
+	}
 
-	dir, recoverFrom := restore()
+	dir, recoverFrom = restore()
 	clitest.MustContain(t, mustFail(t, recoverFrom(behind, copyDir(t, behind), listener.Data)...), "include 1")
 	mustSucceed(t, recoverFrom(behind, signer)...)
 	noError(t, errors.Join(os.RemoveAll(node.Dir), os.Rename(dir, node.Dir), node.Start()))
