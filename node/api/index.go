@@ -154,8 +154,9 @@ type SearchResult struct {
 	Height block.Height `json:"height"`
 }
 
-// Delivery is the body of a webhook request. It contains the events of one block that match the webhook's filter. If the
-// webhook has a batch_bytes limit, the events may belong to several blocks, and Height, BlockHash and Time are omitted.
+// Delivery is the body of a webhook request. It contains the events of one block that match the webhook's filter. If
+// the webhook has a batch_bytes limit, the events may belong to several blocks, and Height, BlockHash and Time are
+// omitted.
 type Delivery struct {
 	ChainID   string       `json:"chain_id"`
 	Height    block.Height `json:"height,omitzero"`

@@ -162,8 +162,8 @@ func formatBestCopy(p *cmdutil.Program, o *recovery.Overview, chainID string) st
 	intro += " is the disk of " + best.Node + ". "
 	if r := best.Replica; r != nil {
 		flags += " --from blocks"
-		intro = fmt.Sprintf("\nThe replica %s at %s may have blocks that the disks lack. Run there:\n  %s block export "+
-			"%s\nCopy the file to %s.", r.ID, r.Addr, p.Program, r.ExportFlags, best.Node) + intro
+		intro = fmt.Sprintf("\nThe replica %s at %s may have blocks that the disks lack. Run there:\n  %s block "+
+			"export %s\nCopy the file to %s.", r.ID, r.Addr, p.Program, r.ExportFlags, best.Node) + intro
 		if r.Chain == nil {
 			intro += "Stop the replica after the export, because it does not report its height. "
 		}

@@ -229,9 +229,9 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonWebhook, alarm: true, quiet: gracePeriod,
-		cause:  "A webhook fails, or is a minute behind (`baton_webhook_height`).",
-		advice: "Fix the receiver, or set the webhook's batch_bytes to the size that it accepts. It then receives all " +
-			"missed events.",
+		cause: "A webhook fails, or is a minute behind (`baton_webhook_height`).",
+		advice: "Fix the receiver, or set the webhook's batch_bytes to the size that it accepts. It then receives " +
+			"all missed events.",
 	},
 	{
 		reason: api.ReasonBridge,

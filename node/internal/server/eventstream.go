@@ -140,8 +140,8 @@ func (st *stream) advance(b *api.BlockEvent, app *api.BlockEvents) error {
 	return nil
 }
 
-// sendLive sends an event from an unfiltered subscription. It skips blocks that the subscriber has already received, and
-// replays any missing blocks first.
+// sendLive sends an event from an unfiltered subscription. It skips blocks that the subscriber has already received,
+// and replays any missing blocks first.
 func (st *stream) sendLive(ctx context.Context, e api.Event) error {
 	switch {
 	case e.Block == nil:

@@ -217,7 +217,8 @@ func (d *database) withWriteTx(ctx context.Context, fn func(*writeTx) error) err
 	}
 	defer tx.Rollback() //nolint:errcheck // it fails after a commit, and with a broken connection
 	if d.postgres != nil {
-		const settings = indexSettings + `SET LOCAL synchronous_commit = off; SET LOCAL lock_timeout = '` + lockTimeout + `'`
+		const settings = indexSettings + `SET LOCAL synchronous_commit = off;
+			SET LOCAL lock_timeout = '` + lockTimeout + `'`
 		if _, err := tx.ExecContext(ctx, settings); err != nil {
 			return err
 		}

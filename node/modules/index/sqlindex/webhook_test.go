@@ -80,10 +80,10 @@ func (r *receiver) accepted() []received {
 }
 
 // startWebhook starts an indexer with one webhook, and waits until that has its cursor.
-func (w *testEnv) startWebhook(id string, hook Webhook) *indexer {
+func (w *testEnv) startWebhook(hook Webhook) *indexer {
 	w.t.Helper()
 	hook.Name = "shop"
-	x := w.start(id, func(x *indexer) { x.index.Webhooks = []Webhook{hook} })
+	x := w.start("indexer", func(x *indexer) { x.index.Webhooks = []Webhook{hook} })
 	w.until("the cursor", func() bool { return w.rows(`SELECT count(*) FROM cursors`) == "2" })
 	return x
 }
@@ -128,7 +128,7 @@ func TestWebhookBatches(t *testing.T) {
 	onBoth(t, func(w *testEnv) {
 		r := w.newReceiver()
 		r.setRefusal(refuseFrom(0))
-		x := w.startWebhook("indexer", Webhook{URL: r.url, BatchBytes: limit})
+		x := w.startWebhook(Webhook{URL: r.url, BatchBytes: limit})
 		w.payOften(3)
 		w.payout(60)
 		w.Send("ann", note{`{"text":"` + strings.Repeat("x", 2*limit) + `"}`})
@@ -164,7 +164,7 @@ func TestWebhookWithMoreEventsThanATurn(t *testing.T) {
 			onBoth(t, func(w *testEnv) {
 				r := w.newReceiver()
 				r.setRefusal(refuseFrom(0))
-				w.startWebhook("indexer", Webhook{URL: r.url, BatchBytes: limit, turnEvents: 4})
+				w.startWebhook(Webhook{URL: r.url, BatchBytes: limit, turnEvents: 4})
 				w.payOften(1)
 				w.payout(10)
 				w.payOften(1)
@@ -191,7 +191,7 @@ func TestRefusedWebhookNamesTheSetting(t *testing.T) {
 		resp.WriteHeader(http.StatusRequestEntityTooLarge)
 		return true
 	})
-	x := w.startWebhook("indexer", Webhook{URL: r.url})
+	x := w.startWebhook(Webhook{URL: r.url})
 	w.payOften(1)
 	w.awaitProblem(x, api.ReasonWebhook, "batch_bytes")
 }
@@ -210,7 +210,7 @@ func TestWebhookHonoursRetryAfter(t *testing.T) {
 		resp.WriteHeader(http.StatusTooManyRequests)
 		return true
 	})
-	x := w.startWebhook("indexer", Webhook{URL: r.url})
+	x := w.startWebhook(Webhook{URL: r.url})
 	w.payOften(1)
 	w.until("the stored delay", func() bool { return w.rows(`SELECT count(*) FROM webhook_progress`) == "1" })
 	x.stop()
