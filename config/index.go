@@ -40,9 +40,9 @@ type Webhook struct {
 	Account string `json:"account"`
 	// Types restricts delivery to events of these types. If it is empty, events of all types are delivered.
 	Types []string `json:"types,omitempty"`
-	// BatchBytes is the largest body that the receiver accepts, such as 100000. A request then contains the waiting
-	// events up to that size, from several blocks or from part of one, and a larger event travels alone. The receiver
-	// must deduplicate by each event's id. If it is 0, each request contains one whole block.
+	// BatchBytes is the largest body that the receiver accepts, from 1000 to 16777216. A request then contains the
+	// waiting events up to that size, from several blocks or from part of one, and a larger event travels alone. The
+	// receiver must deduplicate by each event's id. If it is 0, each request contains one whole block.
 	BatchBytes int `json:"batch_bytes,omitempty" unit:"bytes"`
 }
 

@@ -85,6 +85,9 @@ func FormatTable(rows [][]string) string {
 // FormatReloadResult summarizes which settings a reload has changed, and which require a restart.
 func FormatReloadResult(r adminapi.ReloadResult) string {
 	text := "nothing changed"
+	if len(r.Restart) > 0 {
+		text = "nothing was applied"
+	}
 	if len(r.Changed) > 0 {
 		text = "changed: " + strings.Join(r.Changed, ", ")
 	}

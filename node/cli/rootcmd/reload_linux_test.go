@@ -176,7 +176,7 @@ func TestReloadPeers(t *testing.T) {
 	edit(t, conf, func(file map[string]any) {
 		file["peers"].([]any)[1].(map[string]any)["public_key"] = strings.Repeat("ab", 32)
 	})
-	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "nothing changed; needs a restart: peers\n")
+	clitest.MustContain(t, mustSucceed(t, "reload", "--config", conf), "nothing was applied; needs a restart: peers\n")
 	if code, log := node.wait(t); code != 0 {
 		t.Errorf("status %d, log:\n%s", code, log)
 	}

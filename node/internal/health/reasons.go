@@ -87,8 +87,8 @@ var reasonInfos = []reasonInfo{
 		reason: api.ReasonForked, alarm: true,
 		cause: "A replica's latest block was lost in a recovery or a restore. Its data directory may be the last " +
 			"copy of the lost blocks.",
-		advice: "Keep this replica's data directory, and save its blocks with `baton block export --out FILE`. Find " +
-			"out what they contain before you return the replica to service.",
+		advice: "Keep this replica's data directory, and save its blocks with `baton block export --out FILE`. " +
+			"Only then let it start over.",
 		guide: "operating/replicas.md#a-replica-holds-lost-blocks",
 	},
 	{
@@ -229,9 +229,8 @@ var reasonInfos = []reasonInfo{
 	},
 	{
 		reason: api.ReasonWebhook, alarm: true, quiet: gracePeriod,
-		cause: "A webhook fails, or is a minute behind (`baton_webhook_height`).",
-		advice: "Fix the receiver, or set the webhook's batch_bytes to the size that it accepts. It then receives " +
-			"all missed events.",
+		cause:  "A webhook fails, or is a minute behind (`baton_webhook_height`).",
+		advice: "Read the receiver's log. It receives all missed events once it works again.",
 	},
 	{
 		reason: api.ReasonBridge,

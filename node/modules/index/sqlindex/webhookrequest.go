@@ -104,8 +104,11 @@ func (j *webhookJob) post(ctx context.Context, r webhookRequest) *receiverError 
 		return nil
 	}
 	err = fmt.Errorf("the receiver responded with %s", resp.Status)
-	if resp.StatusCode == http.StatusRequestEntityTooLarge {
-		err = fmt.Errorf("%w to %d events in %d bytes; %s", err, r.events, len(r.body), j.batchAdvice())
+	switch resp.StatusCode {
+	case http.StatusRequestEntityTooLarge:
+		err = fmt.Errorf("%w to a body of %d bytes; %s", err, len(r.body), j.batchAdvice())
+	case http.StatusUnauthorized:
+		err = fmt.Errorf("%w; if the secret file has changed, restart the indexer", err)
 	}
 	return &receiverError{err, parseRetryAfter(resp.Header.Get("Retry-After"), time.Now())}
 }
