@@ -223,7 +223,8 @@ func TestRecoveryAfterChangedGenesis(t *testing.T) {
 		s.startNode(i, "--no-supervise")
 	}
 	s.awaitOthers()
-	clitest.MustContain(t, s.warns(s.on(0, "recover start --chain-id mine")...), "no state of this chain")
+	clitest.MustContain(t, s.fails(s.on(0, "recover start --chain-id mine")...), "no state of this chain")
+	s.mustSucceed(s.on(0, "recover start --chain-id mine --force unread")...)
 	s.startNode(0, "--no-supervise")
 	s.pay()
 	s.wantPaid(2)
