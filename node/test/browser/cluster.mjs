@@ -134,14 +134,14 @@ export class Cluster {
 
   // recover forms a new cluster from one node after the others have lost their data, and returns the output of `recover
   // start`. The new cluster's terms have ten digits.
-  async recover(first) {
+  async recover(first, ...flags) {
     await Promise.all(this.nodes.filter((node) => node.process).map((node) => this.kill(node)));
     for (const node of this.nodes.filter((n) => n !== first)) {
       await rm(path.join(path.dirname(node.config), 'data'), { recursive: true });
       await this.start(node);
       await until(`${node.id} answers`, () => this.status(node));
     }
-    const report = await this.run(first, 'recover', 'start', '--chain-id', 'conference');
+    const report = await this.run(first, 'recover', 'start', '--chain-id', 'conference', ...flags);
     await this.start(first);
     return report;
   }

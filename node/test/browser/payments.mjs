@@ -360,7 +360,7 @@ test('three services pay each order exactly once', async (t) => {
   await killAllNodes();
   heal();
   await placeOrders(2 * perGroup);
-  const recoveryReport = await cluster.recover(survivor);
+  const recoveryReport = await cluster.recover(survivor, '--force', 'unread'); // there is no backup yet
   await allReady();
   await awaitEarlierCalls();
   const [, repeatedAfterRecovery] = await Promise.all([eavesdropper.replay(), repeatOrders(recoveryReport)]);
