@@ -36,7 +36,6 @@ func newShop() (b *backend, account string) {
 
 func TestAppEvents(t *testing.T) {
 	b, account := newShop()
-	base := serve(t, b, nil)
 	for query, want := range map[string]string{
 		"app=1":                               "2: sold empty 4: sold ",
 		"type=sold":                           "2: sold 4: sold ",
@@ -46,7 +45,8 @@ func TestAppEvents(t *testing.T) {
 		"type=sold&from=3":                    "4: sold ",
 		"account=" + strings.ToUpper(account): "4: sold ",
 	} {
-		r := openEvents(t, base+"/v1/events?"+query,
+		b, _ := newShop() // streams share a subscription, so each needs its own server for the wait below
+		r := openEvents(t, serve(t, b, nil)+"/v1/events?"+query,
 			map[bool]string{true: "", false: idOf(b.chain[0])}[strings.Contains(query, "from")])
 		r.chunk()
 		wait(t, b.subscribed)                                           // stored events are sent first
@@ -76,7 +76,7 @@ func TestAppEvents(t *testing.T) {
 		}
 		_ = r.body.Close()
 	}
-	a := do(t, "GET", base+"/v1/events?account=abc", "")
+	a := do(t, "GET", serve(t, b, nil)+"/v1/events?account=abc", "")
 	wantError(t, "account", a, 400, api.CodeMalformed)
 }
 
