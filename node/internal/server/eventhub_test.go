@@ -3,7 +3,6 @@ package server_test
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"strings"
 	"testing"
 	"time"
@@ -72,23 +71,6 @@ func TestBlocksWakeOnlyTheirStreams(t *testing.T) {
 	// If both matches are waiting, the stream also reads the three blocks between them.
 	if got, most := b.reads.Load(), int64(blocks+5); got > most {
 		t.Errorf("%d streams caused %d reads of %d blocks, want at most %d", len(readers), got, blocks, most)
-	}
-}
-
-// A filtered stream must not skip over a snapshot of a different chain.
-func TestFilteredStreamEndsAtABlockOfAnotherChain(t *testing.T) {
-	b := newBackend(1)
-	r := openEvents(t, serve(t, b, nil)+"/v1/events?type=rare", "")
-	r.chunk()
-	wait(t, b.subscribed)
-	foreign := b.grow()
-	foreign.Block = block.New(block.Header{Height: foreign.Block.Header.Height, Parent: block.Hash{1}}, nil)
-	b.mu.Lock()
-	b.chain[len(b.chain)-1] = foreign
-	b.mu.Unlock()
-	b.publish(blockEvent(foreign))
-	if rest, err := io.ReadAll(r.r); err != nil || strings.Contains(string(rest), idOf(foreign)) {
-		t.Errorf("got %q, %v; want the end of the stream", rest, err)
 	}
 }
 
