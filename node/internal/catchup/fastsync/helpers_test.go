@@ -215,6 +215,11 @@ func install(ctx context.Context, c *Client, s *blockstore.Store, o Offer) (bloc
 
 func (w *chainFixture) mustSync(c *Client, s *blockstore.Store) block.Final {
 	w.tb.Helper()
+	for _, peer := range c.currentSources() { // a transfer can end while its peer is paused, and an offer skips those
+		if !peer.isBanned() {
+			time.Sleep(peer.backoffRemaining(time.Now()))
+		}
+	}
 	o, err := c.LatestOffer(w.tb.Context())
 	if err != nil {
 		w.tb.Fatal(err)
