@@ -72,6 +72,7 @@ func (p *txPool) park(from *proposal) (begin []oracleFetch) {
 				l.client = attempts[0].Client
 			}
 			if p.parkTx(l, tx) {
+				p.txs.Park(tx)
 				p.loading[tx.Sender()] = l
 				begin = append(begin, *l)
 			}

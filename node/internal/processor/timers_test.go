@@ -59,9 +59,14 @@ func holdApp(delay time.Duration) chain.App {
 }
 
 // holdCluster starts three nodes that run [holdApp], and returns the cluster and the index of the leader.
-func holdCluster(t *testing.T, delay time.Duration) (*testCluster, int) {
+func holdCluster(t *testing.T, delay time.Duration, tune ...func(*Config)) (*testCluster, int) {
 	t.Helper()
-	c, leader := running(t, 3, func(cfg *Config) { cfg.Apps = []chain.App{holdApp(delay)} })
+	c, leader := running(t, 3, func(cfg *Config) {
+		cfg.Apps = []chain.App{holdApp(delay)}
+		for _, change := range tune {
+			change(cfg)
+		}
+	})
 	// Execution takes no virtual time, so without a network delay all blocks would have the same timestamp.
 	for from := range c.nodes {
 		for to := range c.nodes {
@@ -175,7 +180,7 @@ func TestPaymentsOvertakeDeferredTx(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const backlog = 4000
-				c, leader := holdCluster(t, 0)
+				c, leader := holdCluster(t, 0, func(cfg *Config) { cfg.Limits.BlockTxs = cfg.Limits.AheadTxs })
 				holder := c.remoteClient(leader, "holder", "127.0.2.1")
 				defer holder.Close()
 				payer := holder
@@ -183,7 +188,8 @@ func TestPaymentsOvertakeDeferredTx(t *testing.T) {
 					payer = c.remoteClient(leader, "payer", "127.0.2.2")
 					defer payer.Close()
 				}
-				// The account has more transactions behind the deferred transaction than may wait for a missing nonce.
+				// The account has more transactions behind the deferred transaction than may wait for a missing nonce,
+				// and than fit in a block.
 				queued := 2 * c.cfgs[leader].Limits.AheadTxs
 				txs := []*block.Tx{c.hold(1, 0, backlog)}
 				for i := range queued {

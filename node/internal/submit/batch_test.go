@@ -1,6 +1,7 @@
 package submit
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -66,6 +67,33 @@ func TestBatchIsForwardedInOneMessage(t *testing.T) {
 				t.Fatalf("nonce %d, want %d", p.tx.Nonce(), nonce)
 			}
 			nonce++
+		}
+	}
+}
+
+// The limit on a message's size applies between batches, and never splits one.
+func TestLargeBatchIsForwardedInOneMessage(t *testing.T) {
+	const batches, batchTxs, padding = 6, 3, 300 << 10
+	b := newTrackerFixture(t)
+	b.backlog = fairshare.NewBacklog(batches*batchTxs, 2*maxForwardBytes)
+	for i := range batches {
+		var list []*block.Tx
+		for j := range batchTxs {
+			asset := bytes.Repeat([]byte("x"), padding) // the leader is the one to reject it
+			payload := bytes.Replace(b.raw(0, uint64(i*batchTxs+j)).Payload, []byte("native"), asset, 1)
+			list = append(list, block.SignTx(b.keys[0], payload))
+		}
+		for _, s := range b.validateAndQueue(t.Context(), b.parsed(list...), api.WaitFinal) {
+			if s.p == nil {
+				t.Fatal(s.outcome.Err)
+			}
+		}
+	}
+	v := &replication.View{Leader: "node1", Term: 1, Leading: true}
+	b.LeaderChanged(v)
+	for _, want := range []int{5 * batchTxs, batchTxs} {
+		if f := b.nextForward(v); len(f.batch) != want {
+			t.Fatalf("a message of %d forwarded transactions, want %d", len(f.batch), want)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 const (
 	maxForwardTxs   = peerapi.MaxForwardTxs
-	maxForwardBytes = 4 << 20         // soft limit: the last transaction in a message may exceed it
+	maxForwardBytes = 4 << 20         // soft limit: the last client batch in a message may exceed it
 	forwardTimeout  = 2 * time.Second // base timeout, to which the transfer time is added
 	// maxForwards is the maximum number of messages in flight to the leader. Transactions that arrive in the meantime
 	// are batched into the next message, so a busier node needs fewer messages per transaction.
@@ -111,10 +111,10 @@ func (t *Tracker) nextForward(v *replication.View) *forwardRequest {
 	}
 	var batch []*pendingTx
 	size, i := 0, 0
-	for ; i < len(t.queue) && len(batch) < maxForwardTxs && size < maxForwardBytes; i++ {
+	for ; i < len(t.queue); i++ {
 		p := t.queue[i]
-		if len(batch) > 0 && len(batch)+p.rest >= maxForwardTxs {
-			break // keep a client's batch in one message, because messages can be reordered
+		if len(batch) > 0 && !fitsForward(batch, size, p) {
+			break
 		}
 		p.queued = false
 		t.served = max(t.served, p.startTag)
@@ -131,6 +131,17 @@ func (t *Tracker) nextForward(v *replication.View) *forwardRequest {
 		return nil
 	}
 	return t.newForward(v, batch)
+}
+
+// fitsForward reports whether next may join a message that contains batch, whose total size is size. Messages can be
+// reordered, so a client's batch is never split between two. Only a batch from inside this process can exceed the
+// largest request body, and it may then be split.
+func fitsForward(batch []*pendingTx, size int, next *pendingTx) bool {
+	limit := maxForwardBytes
+	if batch[len(batch)-1].lastSerial == next.lastSerial {
+		limit += block.MaxPayloadBytes
+	}
+	return size < limit && len(batch)+int(next.lastSerial-next.serial) < maxForwardTxs
 }
 
 // hasForwardSlot reports whether another message may be sent to the leader now. If only pacing prevents it,

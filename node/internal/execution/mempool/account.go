@@ -3,7 +3,6 @@ package mempool
 import (
 	"cmp"
 	"container/heap"
-	"container/list"
 	"slices"
 
 	"github.com/baton-ha/baton/node/chain"
@@ -13,12 +12,17 @@ import (
 // account holds one sender's ready and waiting transactions. Both lists are sorted by nonce, then by arrival. No nonce
 // in ready is higher than a nonce in waiting.
 type account struct {
-	sender  chain.PublicKey
-	ready   []*entry
-	waiting []*entry
-	client  *client       // client of the first ready transaction, or nil if none is ready
-	element *list.Element // this account's element in client.accounts
+	sender    chain.PublicKey
+	ready     []*entry
+	waiting   []*entry
+	client    *client // client of the first ready transaction, or nil if none is ready
+	heapIndex int     // index in client.accounts
 }
+
+// before orders the accounts of one client by the arrival of their next transactions.
+func (a *account) before(other *account) bool { return a.ready[0].arrival < other.ready[0].arrival }
+
+func (a *account) setHeapIndex(i int) { a.heapIndex = i }
 
 // mustWait reports whether a transaction with this nonce would be queued behind a waiting transaction.
 func (a *account) mustWait(nonce uint64) bool {
@@ -57,27 +61,22 @@ func (p *Pool) ensureAccount(sender chain.PublicKey) *account {
 	return a
 }
 
-// enqueue adds an entry to its account's ready or waiting list. If first is set and the entry is ready, the account
-// moves to the front of its client's queue.
-func (p *Pool) enqueue(e *entry, first bool) {
+// enqueue adds an entry to its account's ready or waiting list.
+func (p *Pool) enqueue(e *entry) {
 	a := p.ensureAccount(e.tx.Sender())
 	if a.mustWait(e.tx.Nonce()) {
 		p.putWaiting(a, e)
 		return
 	}
 	p.putReady(a, e)
-	if first {
-		a.client.accounts.MoveToFront(a.element)
-	}
 	p.promote(a, e.tx.Nonce()+1)
 }
 
-// requeue makes taken entries ready again. They keep their original order, and go ahead of their clients' other
-// transactions.
+// requeue makes taken entries ready again.
 func (p *Pool) requeue(entries []*entry) {
-	for _, e := range slices.Backward(entries) {
+	for _, e := range entries {
 		p.clearTaken(e)
-		p.enqueue(e, true)
+		p.enqueue(e)
 	}
 }
 

@@ -3,31 +3,38 @@ package mempool
 import (
 	"cmp"
 	"container/heap"
-	"container/list"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/transport/fairshare"
 )
 
-// client tracks one client's share of the leader's execution time. Clients are scheduled by start-time fair queueing
-// (Goyal, Vin and Cheng, 1996): the client that has caused the least work goes next, and an idle client does not
-// accumulate credit.
+// client tracks one client's share of the leader's execution time. Clients are scheduled by weighted fair queueing with
+// equal weights: a client that becomes active starts at the virtual time, so it accumulates no credit while it is idle.
 type client struct {
-	entries  int       // number of this client's transactions in the pool
-	bytes    int       // total size of those transactions
-	accounts list.List // the accounts (*account) whose next ready transaction is from this client
+	entries  int                   // number of this client's transactions in the pool
+	bytes    int                   // total size of those transactions
+	accounts indexedHeap[*account] // the accounts whose next ready transaction is from this client
 
 	work     time.Duration // work charged so far, starting from Pool.served
 	estimate time.Duration // expected work per transaction: the mean in the client's most recent block
+	charged  bool          // if false, estimate is Pool.newEstimate
 	planned  time.Duration // estimated work of the transactions selected by the running Take
 
 	lastTurn  uint64 // Pool.arrivals when a deferred transaction last left the pool, or when the client was added
 	arrival   uint64 // order of entry into Pool.queue, used to break ties
 	heapIndex int    // index in Pool.queue; valid while accounts is not empty
 }
+
+// before orders clients by the work that they will have caused after their next transaction. By past work alone, a
+// quick transaction would wait for one slow transaction from every other client.
+func (c *client) before(other *client) bool {
+	return cmp.Or(cmp.Compare(c.work+c.planned+c.estimate, other.work+other.planned+other.estimate),
+		cmp.Compare(c.arrival, other.arrival)) < 0
+}
+
+func (c *client) setHeapIndex(i int) { c.heapIndex = i }
 
 // byteWork is the work charged per byte of a transaction. With this value, the default block size limit corresponds
 // roughly to the default block work limit.
@@ -72,60 +79,44 @@ func (p *Pool) schedule(a *account) {
 	if len(a.ready) > 0 {
 		next = a.ready[0].client
 	}
-	if next == a.client {
+	p.scheduleFor(a, next)
+}
+
+// scheduleFor queues an account under the client next, or under no client if next is nil.
+func (p *Pool) scheduleFor(a *account, next *client) {
+	switch c := a.client; {
+	case c == nil:
+	case c == next:
+		heap.Fix(&c.accounts, a.heapIndex)
 		return
-	}
-	if c := a.client; c != nil {
-		if c.accounts.Remove(a.element); c.accounts.Len() == 0 {
+	default:
+		if heap.Remove(&c.accounts, a.heapIndex); len(c.accounts) == 0 {
 			heap.Remove(&p.queue, c.heapIndex)
 		}
 	}
 	if a.client = next; next == nil {
 		return
 	}
-	if a.element = next.accounts.PushBack(a); next.accounts.Len() == 1 {
-		p.arrivals++
-		next.arrival = p.arrivals
-		next.work = max(next.work, p.served)
-		heap.Push(&p.queue, next)
+	if heap.Push(&next.accounts, a); len(next.accounts) > 1 {
+		return
 	}
+	p.arrivals++
+	next.arrival = p.arrivals
+	if !a.ready[0].skipped { // otherwise the client was not idle, and keeps its place
+		next.work = max(next.work, p.served)
+	}
+	if !next.charged {
+		next.estimate = p.newEstimate
+	}
+	heap.Push(&p.queue, next)
 }
 
 // reorder restores the heap order of the client queue after c's work has changed.
 func (p *Pool) reorder(c *client) {
-	if c.accounts.Len() > 0 {
+	if len(c.accounts) > 0 {
 		heap.Fix(&p.queue, c.heapIndex)
 	}
 }
-
-// giveTurn reorders the taken transactions so that clients take turns to schedule messages (PROTOCOL W6). Each client
-// with a deferred transaction moves one transaction to the front, starting with the client whose last turn is the
-// oldest. The fair queue alone would always prefer a client that only schedules messages to a client that also sends
-// other transactions.
-func (p *Pool) giveTurn(txs []*statemachine.Tx) {
-	var turns []*entry
-	waiting := map[*client]bool{}
-	for _, tx := range txs {
-		if !tx.WasDeferred() {
-			continue
-		}
-		if e := p.entries[tx.Hash()]; !waiting[e.client] {
-			waiting[e.client] = true
-			turns = append(turns, e)
-		}
-	}
-	slices.SortStableFunc(turns, func(a, b *entry) int { return cmp.Compare(a.client.lastTurn, b.client.lastTurn) })
-	for _, e := range turns[:min(len(turns), maxTurns)] {
-		// Move the account's first transaction, so that its nonces stay in order.
-		i := slices.IndexFunc(txs, func(tx *statemachine.Tx) bool { return tx.Sender() == e.tx.Sender() })
-		first := txs[i]
-		copy(txs[1:], txs[:i])
-		txs[0], txs = first, txs[1:]
-	}
-}
-
-// maxTurns limits the number of transactions that giveTurn moves, because each move takes linear time.
-const maxTurns = 16
 
 // Charge bills clients for the time spent executing their transactions, which must still be taken. work[i] is the
 // execution time of txs[i]. It covers every transaction that the block builder tried, whether or not it was included.
@@ -133,20 +124,57 @@ func (p *Pool) Charge(txs []*statemachine.Tx, work []time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	type total struct{ txs, work time.Duration }
+	// The limit keeps one stall of the machine from putting a client far behind all others.
+	mean := func(t total) time.Duration { return min(t.work/t.txs, p.limits.BlockBuildTime.Std()) }
 	totals := map[*client]total{}
+	var newClients total
+	competing := p.countCompeting()
 	for i, took := range work {
 		e := p.takenEntry(txs[i])
 		if e == nil {
 			continue
 		}
 		c := e.client
+		if !c.charged {
+			c.charged, newClients = true, total{newClients.txs + 1, newClients.work + took}
+		}
 		t := total{totals[c].txs + 1, totals[c].work + took}
 		totals[c] = t
-		p.served = max(p.served, c.work)
-		c.work += took + costFromSize(e.tx)
-		c.estimate = t.work / t.txs
+		p.charge(c, took+costFromSize(e.tx), competing)
+		c.estimate = mean(t)
 		p.reorder(c)
 	}
+	if newClients.txs == 0 {
+		return
+	}
+	// Addresses can be cheap too, so expect new clients to be as slow as the latest ones.
+	p.newEstimate = mean(newClients)
+	for _, c := range p.queue {
+		if !c.charged {
+			c.estimate = p.newEstimate
+		}
+	}
+	heap.Init(&p.queue)
+}
+
+// countCompeting returns the number of clients that are in the latest block, or that are waiting for the next block.
+func (p *Pool) countCompeting() int {
+	n := len(p.queue)
+	for _, c := range p.inBlock {
+		if len(c.accounts) == 0 {
+			n++
+		}
+	}
+	return max(n, 1)
+}
+
+// charge adds cost to a client's work, and advances the virtual time as if all competing clients had shared the cost.
+// Competitors that use less than their share would hold the virtual time back, and idle clients would gain credit. It
+// therefore stays within one block of the clients that are served.
+func (p *Pool) charge(c *client, cost time.Duration, competing int) {
+	shared := p.served + cost/time.Duration(competing)
+	p.served = max(p.served, min(shared, c.work+cost), c.work-p.limits.BlockBuildTime.Std())
+	c.work += cost
 }
 
 // ChargePreload bills clients for the time spent preloading the accounts of their taken transactions that the block
@@ -161,37 +189,4 @@ func (p *Pool) ChargePreload(txs []*statemachine.Tx, work []time.Duration) {
 			p.reorder(e.client)
 		}
 	}
-}
-
-// clientHeap is a min-heap of clients ordered by work, so the client to serve next is on top.
-type clientHeap []*client
-
-func (h clientHeap) Len() int { return len(h) }
-
-func (h clientHeap) Less(i, j int) bool {
-	if a, b := h[i].work+h[i].planned, h[j].work+h[j].planned; a != b {
-		return a < b
-	}
-	return h[i].arrival < h[j].arrival
-}
-
-func (h clientHeap) Swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].heapIndex, h[j].heapIndex = i, j
-}
-
-// Push implements [heap.Interface].
-func (h *clientHeap) Push(x any) {
-	c := x.(*client)
-	c.heapIndex = len(*h)
-	*h = append(*h, c)
-}
-
-// Pop implements [heap.Interface].
-func (h *clientHeap) Pop() any {
-	last := len(*h) - 1
-	c := (*h)[last]
-	(*h)[last] = nil
-	*h = (*h)[:last]
-	return c
 }

@@ -30,7 +30,7 @@ func TestHeaviestClientIsEvicted(t *testing.T) {
 	limits.MempoolTxs = 4
 	p := New(limits, nil)
 	a0, a1, a2, other := b.pay(0, 0), b.pay(0, 1), b.pay(0, 2), b.pay(1, 0)
-	addFrom(t, p, "heavy", a0, a1, a2, other)
+	addFrom(t, p, "heavy", a0, other, a1, a2)
 	if _, err := p.Add(b.pay(2, 0), "heavy", 0); !errors.Is(err, ErrFull) {
 		t.Errorf("another account of the heaviest client: %v", err)
 	}
@@ -74,7 +74,7 @@ func TestClientsShareTheWork(t *testing.T) {
 		for _, tx := range taken[:len(work)] {
 			p.Drop(tx.Hash())
 		}
-		p.Return(taken[len(work):])
+		includeFirst(t, p, taken[len(work):], 0)
 		check(t, p)
 		return total
 	}

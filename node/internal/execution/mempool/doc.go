@@ -36,11 +36,16 @@
 //
 // # Ordering
 //
-// Anyone can create accounts for free, so capacity is shared fairly between clients rather than accounts (PROTOCOL
-// S2). The client that has caused the least work goes next. Its accounts are served round-robin, one transaction at a
-// time, and each account's transactions are ordered by nonce. Transactions that did not fit in a block go ahead of the
-// same client's other transactions. Clients also take turns with their deferred transactions; see
-// [statemachine.Tx.WasDeferred].
+// Each account's transactions are ordered by nonce. As far as that allows, one client's transactions are taken in the
+// order of their arrival. Without a backlog, so are the transactions of all clients together.
+//
+// A block that leaves a ready transaction behind counts as a backlog, and the next block uses the fair order. Anyone
+// can create accounts for free, so capacity is shared between clients rather than accounts: the client that will have
+// caused the least work goes next (PROTOCOL S2).
+//
+// A transaction that was deferred (see [statemachine.Tx.WasDeferred]) or parked (see [Pool.Park]) stalls its account.
+// The account's later transactions only get the room that other accounts leave, and do not count as a backlog. Clients
+// take turns to move a deferred transaction to the front of the block.
 //
 // # Limits
 //

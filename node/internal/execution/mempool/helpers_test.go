@@ -178,12 +178,22 @@ func check(tb testing.TB, p *Pool) {
 	if readySize != p.readyBytes {
 		tb.Fatalf("%d bytes are ready, but the pool counts %d", readySize, p.readyBytes)
 	}
+	for _, e := range p.stalled {
+		if p.entries[e.tx.Hash()] != e {
+			tb.Fatal("a stalled transaction has left the pool")
+		}
+	}
 	queued, entries := 0, 0
 	for i, c := range p.queue {
-		if c.heapIndex != i || c.accounts.Len() == 0 || c.planned != 0 || i > 0 && p.queue.Less(i, (i-1)/2) {
+		if c.heapIndex != i || len(c.accounts) == 0 || c.planned != 0 || i > 0 && p.queue.Less(i, (i-1)/2) {
 			tb.Fatal("the queue of clients is out of order")
 		}
-		queued += c.accounts.Len()
+		for j, a := range c.accounts {
+			if a.heapIndex != j || j > 0 && c.accounts.Less(j, (j-1)/2) {
+				tb.Fatal("a client's accounts are out of order")
+			}
+		}
+		queued += len(c.accounts)
 	}
 	for _, c := range p.clients {
 		entries += c.entries
