@@ -153,7 +153,7 @@ func (c *Context) Burn(from PublicKey, asset string, amount Amount) error {
 //
 // The types "transfer", "fee", "mint", "burn" and "bridge.*" are reserved, because wallets rely on them to track
 // assets. The types "timer.*" and "migration.done" are reserved too. An App can emit at most 64 KiB of events per
-// transaction. Emit has no effect if it returns [ErrBadName] or [ErrBadEvent].
+// transaction, unless it sets [App.LargeEvents]. Emit has no effect if it returns [ErrBadName] or [ErrBadEvent].
 func (c *Context) Emit(typ string, fields any) error { return c.env.Emit(typ, fields) }
 
 // Try calls fn and returns its error. If fn fails, Try first rolls back everything that fn has changed on the chain:

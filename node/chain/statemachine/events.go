@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// maxEventBytes limits the total size of the events that an App emits in one transaction. maxAllEventBytes limits
-	// those events together with the built-in ones. The size of an event is the length of its type and fields, plus
-	// eventCost.
+	// maxEventBytes limits the total size of the events that an App emits in one transaction, or the size of each event
+	// with [chain.App.LargeEvents]. maxAllEventBytes limits those events together with the built-in ones. The size of
+	// an event is the length of its type and fields, plus eventCost.
 	maxEventBytes    = 64 << 10
 	maxAllEventBytes = 2 << 20
 	eventCost        = 16
@@ -89,6 +89,7 @@ func (c *callContext) Emit(typ string, fields any) error {
 	}
 	c.overlay.chargeAccess()
 	c.overlay.appEventBytes += eventSize(e)
+	c.overlay.largestAppEvent = max(c.overlay.largestAppEvent, eventSize(e))
 	c.overlay.addEvent(e)
 	return nil
 }
@@ -107,15 +108,27 @@ func (c *callContext) newEvent(typ string, fields any) (block.Event, error) {
 		}
 	}
 	e := block.Event{Tx: c.txIndex, Type: typ, Fields: text}
-	switch o := c.overlay; {
-	case text[0] != '{':
+	if text[0] != '{' {
 		return block.Event{}, fmt.Errorf("%w: the fields of event %s must encode as a JSON object",
 			chain.ErrBadEvent, typ)
-	case o.appEventBytes+eventSize(e) > maxEventBytes:
-		return block.Event{}, o.eventLimitError(fmt.Errorf(
-			"%w: %s: the events of a transaction are limited to %d bytes", chain.ErrBadEvent, typ, maxEventBytes))
+	}
+	if problem := c.overlay.checkAppEvent(eventSize(e)); problem != "" {
+		return block.Event{}, c.overlay.eventLimitError(fmt.Errorf("%w: %s: %s", chain.ErrBadEvent, typ, problem))
 	}
 	return e, nil
+}
+
+// checkAppEvent returns the limit that an App's event of the given size would exceed, or "" if the event fits.
+func (o *overlay) checkAppEvent(size int) (problem string) {
+	switch large := o.code.app.LargeEvents; {
+	case !large && o.appEventBytes+size > maxEventBytes:
+		return fmt.Sprintf("the events of a transaction are limited to %d bytes", maxEventBytes)
+	case large && size > maxEventBytes:
+		return fmt.Sprintf("a single event is limited to %d bytes", maxEventBytes)
+	case large && o.eventBytes-o.eventBytesBefore+size > maxAllEventBytes:
+		return fmt.Sprintf("the events of a transaction are limited to %d bytes", maxAllEventBytes)
+	}
+	return ""
 }
 
 func eventSize(e block.Event) int { return len(e.Type) + len(e.Fields) + eventCost }

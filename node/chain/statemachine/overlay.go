@@ -52,6 +52,7 @@ type overlay struct {
 	// eventsBefore and eventBytesBefore are len(events) and eventBytes at the start of the current transaction.
 	eventsBefore, eventBytesBefore int
 	appEventBytes                  int // size of the App's own events in the current transaction
+	largestAppEvent                int // size of the largest of those events
 
 	accesses     int    // state accesses by the App in this block
 	accessLimit  int    // maximum state accesses per transaction
@@ -144,7 +145,7 @@ func (o *overlay) begin() {
 	o.undo = o.undo[:0]
 	o.undoBalances = o.undoBalances[:0]
 	o.eventsBefore, o.eventBytesBefore = len(o.events), o.eventBytes
-	o.appEventBytes = 0
+	o.appEventBytes, o.largestAppEvent = 0, 0
 	o.written = 0
 	o.accountBytes = 0
 	o.holdingsRead = 0

@@ -91,9 +91,13 @@ func (ex *execution) usage(call string, accesses int, changes map[string][]byte)
 		request = max(request, len(a.Request))
 		response = max(response, len(a.Data))
 	}
+	appEvents := Usage{call, "bytes of the application's events", o.appEventBytes, maxEventBytes}
+	if o.code.app.LargeEvents {
+		appEvents = Usage{call, "bytes of an event", o.largestAppEvent, maxEventBytes}
+	}
 	return []Usage{
 		{call, "state accesses", accesses, o.accessLimit},
-		{call, "bytes of the application's events", o.appEventBytes, maxEventBytes},
+		appEvents,
 		{call, "bytes of all events", o.eventBytes - o.eventBytesBefore, maxAllEventBytes},
 		{call, "bytes of a key", key, merkle.MaxKeyBytes},
 		{call, "bytes of a map key", mapKey, appdef.MaxMapKeyBytes},

@@ -2,6 +2,7 @@ package execution
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 
@@ -96,6 +97,8 @@ func eventCases(tr *transcript) {
 	tr.check("Transfer beyond 2 MiB of events in the block", c.build(
 		c.tx(bob, c.message("a", emit("note", 1000))), c.tx(alice, c.message("b", all(emitMany(room), oneMore)))))
 
+	largeEventCases(tr)
+
 	g := newGenesis()
 	g.Modules = []chain.Module{emitter{}}
 	c = newChain(tr.t, g)
@@ -110,6 +113,55 @@ func eventCases(tr *transcript) {
 	tr.limit("%d bytes of a module's events in a scheduled message", 33_554_432, func(n int) outcome {
 		return c.run(schedule(time.Second, c.define("timer", emitInModule(n)))).prepared().build().withoutHash()
 	})
+}
+
+// emitNotes returns a handler that emits size bytes of the application's own events.
+func emitNotes(size int) handler {
+	const noteBytes = 50_000
+	steps := slices.Repeat([]handler{emit("note", noteBytes)}, size/noteBytes)
+	return all(append(steps, emit("note", size%noteBytes))...)
+}
+
+// largeEventCases upgrades to a version that sets LargeEvents, and then to a version that does not.
+func largeEventCases(tr *transcript) {
+	const total, single = 2_097_152, 65_536
+	migrate := func(version string, size int) chain.App {
+		return chain.App{
+			Version: version, LargeEvents: true, Handlers: chain.Handlers{chain.OnMigrate("1", emitNotes(size))},
+		}
+	}
+	c := newChain(tr.t, newGenesis(), chain.App{Version: "1"}, chain.App{Version: "large", LargeEvents: true},
+		chain.App{Version: "3"}, migrate("migrates", 1_010_000), migrate("overflows", total+1))
+	notes := func(c testChain) func(int) outcome { return func(n int) outcome { return c.run(emitNotes(n)) } }
+	tr.limit("%d bytes of events before LargeEvents", single, notes(c))
+	tr.check("LargeEvents: a migration emits 1 MB", c.upgrade("migrates"))
+	tr.check("LargeEvents: a migration emits more than 2 MiB", c.upgrade("overflows"))
+
+	c = c.upgrade("large").prepared()
+	tr.limit("LargeEvents: event of %d bytes", single, func(n int) outcome { return c.run(emit("note", n)) })
+	tr.limit("LargeEvents: %d bytes of events", total, notes(c))
+	tr.limit("LargeEvents: %d bytes of events in two messages", total, func(n int) outcome {
+		return c.send(alice, c.message("a", emit("note", 1000)), c.message("b", emitNotes(n-1000)))
+	})
+	tr.limit("LargeEvents: %d bytes of events after another transaction", total, func(n int) outcome {
+		return c.build(c.tx(bob, c.message("a", emit("note", 1000))), c.tx(alice, c.message("b", emitNotes(n))))
+	})
+	tr.limit("LargeEvents: %d bytes of events, of which 10000 are transfers", total, func(n int) outcome {
+		return c.run(all(emitMany(10_000), emitNotes(n-10_000)))
+	})
+	tr.limit("LargeEvents: %d bytes of events, of which 1000 were rolled back", total, func(n int) outcome {
+		return c.run(all(ignoring(try(emit("note", 1000), reject)), emitNotes(n-1000)))
+	})
+	tr.limit("LargeEvents: %d bytes of events in a scheduled message", total, func(n int) outcome {
+		return c.run(schedule(time.Second, c.define("timer", emitNotes(n)))).prepared().build().withoutHash()
+	})
+	tr.limit("LargeEvents: Transfer after %d bytes of events", total-336, func(n int) outcome {
+		return c.run(all(emitNotes(n), transfer(alice.id, bob.id, "gold", 1)))
+	})
+	tr.check("LargeEvents: events beyond 2 MiB are ignored", c.run(ignoring(emitNotes(total+1))))
+	tr.check("LargeEvents: events beyond 2 MiB are ignored in Try", c.run(ignoring(try(emitNotes(total+1)))))
+
+	tr.limit("%d bytes of events after LargeEvents", single, notes(c.upgrade("3").prepared()))
 }
 
 // emitter is a module that emits an event of the requested size. Only a module can reach the limit on all events of a
