@@ -57,6 +57,26 @@ func TestDryRunOnNodes(t *testing.T) {
 	})
 }
 
+// A stream that starts after a query's height delivers exactly the changes that the query has not seen.
+func TestQueryAndStreamFitTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newHeightsCluster(t)
+		before := c.Send("ann", payBob(1))
+		var seen block.Height
+		height, err := c.Client().QueryWithHeight(t.Context(), "height", nil, &seen)
+		if err != nil || height != seen || height != before.Height {
+			t.Fatalf("the query has read block %d, and reports %d, %v; want %d", seen, height, err, before.Height)
+		}
+		after := c.Send("ann", payBob(2))
+		for events, err := range c.Client().AppEvents(t.Context(), height+1, client.AppFilter{}) {
+			if err != nil || events.Height != after.Height {
+				t.Errorf("the stream starts with %+v, %v; want block %d", events, err, after.Height)
+			}
+			break
+		}
+	})
+}
+
 // Dry runs that never finish must not use up the slots for queries.
 func TestEndlessDryRunsBlockNoQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

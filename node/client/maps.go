@@ -27,7 +27,8 @@ func (c *Client) QueryMap(ctx context.Context, name string, args url.Values, res
 	if len(args) > 0 {
 		path += "?" + args.Encode()
 	}
-	return c.getInto(ctx, path, response)
+	_, err := c.getInto(ctx, path, response)
+	return err
 }
 
 var errNoMapName = fmt.Errorf("%w: the map name is empty", chain.ErrNoMap)

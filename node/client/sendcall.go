@@ -57,6 +57,17 @@ func (c *sendCall) isDone() bool {
 	}
 }
 
+// gaveUp reports whether the call has ended without settling its transaction or its key.
+func (c *sendCall) gaveUp() bool { return c.isDone() && c.undecided }
+
+// sendResult returns the result of a call without a key that has ended.
+func (c *sendCall) sendResult() (Receipt, error) {
+	if c.undecided && c.tx != nil {
+		return Receipt{}, &UnknownOutcomeError{Tx: c.tx, Reason: c.err}
+	}
+	return c.receipt, c.err
+}
+
 // update runs change under the lock, unless the call has ended.
 func (c *sendCall) update(change func()) {
 	c.mu.Lock()
@@ -82,6 +93,16 @@ func (c *sendCall) finish(receipt Receipt, err error) {
 // giveUp ends the call without settling its transaction, if it has signed one.
 func (c *sendCall) giveUp(reason error) {
 	c.end(func() { c.err, c.undecided = reason, true })
+}
+
+// giveUpUnsigned ends the call if it has no transaction that can execute.
+func (c *sendCall) giveUpUnsigned(reason error) {
+	c.update(func() {
+		if c.tx == nil {
+			c.err, c.undecided = reason, true
+			close(c.done)
+		}
+	})
 }
 
 // interrupt gives up because the caller's context has ended with reason. last is the error from the latest failed

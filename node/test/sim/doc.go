@@ -59,7 +59,8 @@
 // TestSenders runs payment services built on the Go client's Sender under the same faults, on a chain with fees. The
 // services share accounts, crash and restart, and each caller's result is compared with the chain.
 // TestSendersThroughRecoveries keeps services with idempotency keys running through recoveries and a rollback, while an
-// eavesdropper replays their transactions. The flag -sender-seeds selects the seeds of both tests.
+// eavesdropper replays their transactions. TestSendersInOrder runs the client's Queue, and also checks the order of the
+// payments. The flag -sender-seeds selects the seeds of these tests.
 //
 // Package apptest runs a user's application on the same simulated machines, with its own clients and checks
 // ([StartApp]).
