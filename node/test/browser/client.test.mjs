@@ -247,6 +247,10 @@ test('the packed package with the generated types', { timeout }, async (t) => {
       me.sendOnce('order', [{ type: 'buy', asset: 'gold' }]);
       // @ts-expect-error: the query needs its parameter
       shop.query.offers();
+      const { result, height } = await shop.queryWithHeight.offers({ asset: 'gold' });
+      result[0].seller.length + height;
+      // @ts-expect-error: a field is missing
+      me.queue(1).tx.buy({ asset: 'gold', count: 1 });
       // @ts-expect-error: only a sale has a buyer
       receipt.events[0].fields.buyer;
     }`,

@@ -168,6 +168,23 @@ export const scenarios = {
     assert.deepEqual(await call(liars), []);
   },
 
+  async 'a node lies about the height of a query'({ nodes, call }) {
+    nodes[0].answer = async ({ url }, forward) => {
+      const real = await forward();
+      return url.startsWith('/v1/app/') ? { ...real, height: '1' } : real;
+    };
+    const { offered, followed } = await call(async ({ client, me }) => {
+      const queue = me.queue(2);
+      await Promise.all([1, 2].map((price) => queue.tx.offer({ asset: 'gold', count: 1, price })));
+      const { result, height } = await client.queryWithHeight.offers({ asset: 'gold' });
+      await queue.tx.offer({ asset: 'gold', count: 3, price: 3 });
+      const offered = result.filter((o) => o.seller === me.account).map((o) => o.price);
+      for await (const e of client.events({ from: height + 1, types: ['transfer'], account: me.account }))
+        return { offered, followed: e.fields.amount };
+    });
+    assert.deepEqual([offered, followed], [[1, 2], '3']);
+  },
+
   async 'a node invents a receipt'({ nodes, call }) {
     nodes[0].edit('/v1/transactions', (r) => void (r.events[0].fields.amount = '500'));
     assert.equal((await call(pay, bob)).events[0].fields.amount, '1');

@@ -9,7 +9,7 @@ import { checkFields } from './json.js';
 import { pause } from './http.js';
 import { isSafeKey } from './keys.js';
 import type { Sender } from './sender.js';
-import type { SendOptions } from './sendqueue.js';
+import type { SendOptions } from './content.js';
 import type { Application, CallOptions, Int, Untyped } from './types.js';
 import type { WalletSigner } from './wallet.js';
 

@@ -9,7 +9,15 @@ import type { Signer } from './keys.js';
 import { type NodeOptions, Nodes, type NodeRequest, backoffMs, unwrap } from './nodes.js';
 import { SendQueue } from './sendqueue.js';
 import { Sender, type SenderOptions, methods } from './sender.js';
-import { type Page, type QueryMethods, Snapshot, holdHeight, pagePath, searchParams } from './snapshot.js';
+import {
+  type Page,
+  type QueryMethods,
+  type QueryMethodsWithHeight,
+  Snapshot,
+  holdHeight,
+  pagePath,
+  searchParams,
+} from './snapshot.js';
 import { Submitter, checkInBlock, receiptKey } from './submitter.js';
 import type {
   Account,
@@ -44,6 +52,12 @@ export interface Options extends NodeOptions {
   timeoutMs?: number;
 }
 
+/** One node's response to a query. */
+interface QueryReply {
+  text: string;
+  height: string | null;
+}
+
 /**
  * A client for the nodes of one chain. It fails over to other nodes if a node is down, slow or dishonest. Every read
  * reflects everything that was final before the call.
@@ -57,7 +71,19 @@ export class Client<A extends Application = Untyped> {
    * witnesses must all return the same result.
    */
   readonly query = methods<QueryMethods<A>>((path, args, options) =>
-    this.#call(options, (signal) => this.#query(path, args, signal)),
+    this.#call(options, async (signal) => parse((await this.#query(path, args, false, signal)).text)),
+  );
+  /**
+   * Like `query`, but each method returns the `result` together with the `height` of the state that it has read. To
+   * follow the changes without a gap, pass `height + 1` to `events` as `from`. The witnesses must also agree on the
+   * height, which can take a second request.
+   */
+  readonly queryWithHeight = methods<QueryMethodsWithHeight<A>>((path, args, options) =>
+    this.#call(options, async (signal) => {
+      const { text, height } = await this.#query(path, args, true, signal);
+      check(/^\d+$/.test(height ?? ''), 'the response lacks the Baton-Height header: a proxy may have removed it');
+      return { result: parse(text), height: Number(height) };
+    }),
   );
 
   readonly #options: NodeOptions;
@@ -259,10 +285,10 @@ export class Client<A extends Application = Untyped> {
     return receipt;
   }
 
-  async #query(path: string, args: object | undefined, signal: AbortSignal): Promise<unknown> {
+  async #query(path: string, args: object | undefined, sameHeight: boolean, signal: AbortSignal): Promise<QueryReply> {
     const query = searchParams(args);
     const compare = (round: number) =>
-      this.#nodes.agree<{ text: string; height: string | null }>(
+      this.#nodes.agree<QueryReply>(
         {
           once: true,
           round,
@@ -270,7 +296,7 @@ export class Client<A extends Application = Untyped> {
             const response = await this.#nodes.request(`${node}/v1/app/${path}?${query}`, signal);
             return { text: await readText(response), height: response.headers.get('Baton-Height') };
           },
-          key: ({ text }) => digest([text]),
+          key: ({ text, height }) => `${digest([text])} ${sameHeight && height}`,
           refuted: ({ height }, agreed) => agreed.every((a) => a.height === height),
         },
         signal,
@@ -280,7 +306,7 @@ export class Client<A extends Application = Untyped> {
     // may fail.
     for (let round = 0; !signal.aborted; round++) {
       const [reply] = await compare(round).catch((e) => (round > 0 && hasCode(e, 'gone') ? [] : Promise.reject(e)));
-      if (reply) return parse(reply.text);
+      if (reply) return reply;
       if (round > 1) await pause(signal, backoffMs(round - 1));
       query.set('at_height', `${(await this.#verifier.latestEvents(signal)).at}`);
     }

@@ -54,6 +54,20 @@ export class KeyConflictError extends Error {
   }
 }
 
+/** A `Queue` already contains its maximum number of calls. Wait for the oldest call, and then try again. */
+export class QueueFullError extends Error {
+  override name = 'QueueFullError';
+}
+
+/** A `Queue` has stopped, because it could no longer keep its calls in order. This call has executed nothing. */
+export class QueueStoppedError extends Error {
+  override name = 'QueueStoppedError';
+
+  constructor(reason: string) {
+    super(`the queue has stopped: ${reason}`);
+  }
+}
+
 /** The call timed out or was aborted before enough nodes returned the same valid response. No transaction was sent. */
 export class UnavailableError extends Error {
   override name = 'UnavailableError';

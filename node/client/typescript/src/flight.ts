@@ -24,6 +24,8 @@ export class Call<Result = unknown> {
   ended = false;
   /** The call's latest transaction. */
   tx: Transaction | undefined;
+  /** Called once, as soon as the call has ended. `error` is undefined if it has succeeded. */
+  onEnd: ((error?: unknown) => void) | undefined;
 
   #resolve!: (result: any) => void;
   #reject!: (error: unknown) => void;
@@ -40,19 +42,25 @@ export class Call<Result = unknown> {
   }
 
   succeed(result: Result): void {
-    this.ended = true;
     this.#resolve(result);
+    this.#end();
   }
 
   /** Ends the call with an error, without reporting an unknown outcome. */
   fail(error: unknown): void {
-    this.ended = true;
     this.#reject(error);
+    this.#end(error);
   }
 
   /** Ends the call without settling its transaction, if it has signed one. */
   giveUp(reason: unknown): void {
     this.fail(this.tx ? new UnknownOutcomeError(this.tx, reason) : reason);
+  }
+
+  #end(error?: unknown): void {
+    if (this.ended) return;
+    this.ended = true;
+    this.onEnd?.(error);
   }
 }
 
@@ -87,7 +95,7 @@ export type FlightState = 'open' | 'dead' | 'ended';
 export interface LowerNonces {
   /** Why a no-op with a lower nonce was refused. */
   blocked: Error | undefined;
-  /** The flight with the preceding nonce is still open. */
+  /** The lower nonces will be used, for example because the flight with the preceding nonce is still open. */
   pending: boolean;
 }
 
@@ -141,6 +149,21 @@ export class Flight {
   get missingNonce(): number | undefined {
     const tooHigh = [this.outcome, this.noopOutcome].find((got) => verdictOf(got, this.nonce) === 'nonceTooHigh');
     return errorIn(tooHigh)?.expectedNonce;
+  }
+
+  /** Whether the latest round has refused the transaction on its own merits. */
+  get leftNonceUnused(): boolean {
+    const verdict = verdictOf(this.outcome, this.nonce);
+    return (verdict === 'rejected' || verdict === 'keyUsed') && this.noopOutcome?.status !== 'fulfilled';
+  }
+
+  /**
+   * Ends the call of a flight that waits for a lower nonce. Unless a copy of its transaction may exist elsewhere, no
+   * node holds the transaction.
+   */
+  abandon(reason: Error): void {
+    if (this.#exposed) this.call!.giveUp(reason);
+    else this.call!.fail(reason);
   }
 
   /** Applies the outcomes of a round to the flight's call. */

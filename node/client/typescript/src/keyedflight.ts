@@ -27,7 +27,7 @@ const refusesMessages = (e: unknown): boolean => hasCode(e, 'rejected') && !e.re
 
 /** A flight whose no-op has the call's key, so that one fee both cancels the key and fills the nonce. */
 export class KeyedFlight extends Flight {
-  override settle({ pending }: LowerNonces): FlightState {
+  override settle({ blocked, pending }: LowerNonces): FlightState {
     const call = this.call!;
     const [error, noopError] = [errorIn(this.outcome), errorIn(this.noopOutcome)];
     const [tx, noop] = [verdictOf(this.outcome, this.nonce), verdictOf(this.noopOutcome, this.nonce)];
@@ -50,7 +50,7 @@ export class KeyedFlight extends Flight {
       const context = `${this.rejection!.message}; the no-op that would cancel the key was refused`;
       call.giveUp(wrapError(context, this.noopRefusal));
     } else if (tx === 'nonceTooHigh' || noop === 'nonceTooHigh') {
-      return pending ? 'open' : 'dead';
+      return pending && !blocked ? 'open' : 'dead';
     } else if (tx === 'undecided') {
       return 'open';
     } else if (refusesMessages(error) && messagesDigest(call.content.messages) !== noopDigest) {

@@ -6,33 +6,25 @@
 // Likewise, if a copy of a transaction may exist elsewhere, it is reported as rejected only once it is dead. With a
 // key, the chain itself prevents a second execution.
 import { encode, maxBatchBytes, maxBatchLength } from './batch.js';
+import { type SendOptions, UnsendableError, checkArguments, contentOf } from './content.js';
 import {
-  ApiError,
   KeyConflictError,
   MalformedError,
-  RejectedError,
   TLSSetupError,
   UnavailableError,
   UnknownOutcomeError,
-  check,
   hasCode,
   messageOf,
 } from './errors.js';
 import { Call, type Content, Flight, errorIn, noopMessages, verdictOf, wrapError } from './flight.js';
 import { childSignal, pause, withTimeout } from './http.js';
 import { checkKey, messagesDigest } from './idempotency.js';
-import { RawJSON, checkFields, stringify } from './json.js';
 import { KeyedFlight, type Settlement } from './keyedflight.js';
 import type { Signer } from './keys.js';
 import { attemptMs, backoffMs } from './nodes.js';
 import type { Submitter } from './submitter.js';
-import { type Draft, checkMaxHeight, salted, signTransaction } from './transaction.js';
-import type { CallOptions, Int, Receipt, Transaction } from './types.js';
-
-export interface SendOptions extends CallOptions {
-  /** The last height at which the transaction may be executed. */
-  maxHeight?: Int;
-}
+import { type Draft, salted, signTransaction } from './transaction.js';
+import type { CallOptions, Receipt, Transaction } from './types.js';
 
 /** Limits the calls in a batch, so that their transactions and a no-op for each fit into one request. */
 const maxCalls = maxBatchLength / 2;
@@ -52,38 +44,13 @@ const minTimeLeftMs = 300;
 const roundsWithoutBackoff = 2;
 /** The shortest interval at which a call checks its deadline while the clock is stopped. */
 const deadlinePollMs = 20;
-
-/** Rejects a call before it is sent. No node would read its nonce, so its transaction could never be proven dead. */
-class UnsendableError extends RejectedError {
-  constructor(reason: string) {
-    super(new ApiError(400, 'malformed', reason));
-  }
-}
-
-/** Throws a TypeError if the arguments have the wrong shape, which is a bug in the calling program. */
-function checkArguments(messages: object[], options: SendOptions): void {
-  if (!Array.isArray(messages) || messages.length === 0)
-    throw new TypeError('a transaction needs a message, in an array');
-  for (const [i, m] of messages.entries())
-    if (typeof m !== 'object' || m === null || Array.isArray(m)) throw new TypeError(`message ${i} is not an object`);
-  checkFields(options, ['maxHeight', 'signal']);
-  checkMaxHeight(options.maxHeight);
-}
-
 /**
- * Encodes a call's arguments, so that the caller may change the objects while the call waits. Any failure is a
- * rejection, because a retry would fail in the same way.
+ * How long a sender derives the next nonce from its own receipt, instead of reading it. It is much shorter than a
+ * recovery or a restore, which can lower the nonce.
  */
-function contentOf(messages: object[], options: SendOptions): Content {
-  try {
-    checkArguments(messages, options);
-    const encoded = Array.from(messages, (m) => new RawJSON(stringify(m)));
-    for (const [i, { text }] of encoded.entries()) check(text.startsWith('{'), `message ${i} is not an object`);
-    return { messages: encoded, max_height: options.maxHeight };
-  } catch (e) {
-    throw Object.assign(new UnsendableError(messageOf(e)), { cause: e });
-  }
-}
+const nonceLifetimeMs = 2000;
+/** How long a sender reads the nonce for every batch after another sender has taken one. */
+const sharedLifetimeMs = 60_000;
 
 /** A clock that is paused during signing, because a wallet may wait a long time for its user. */
 class Clock {
@@ -106,36 +73,37 @@ class Clock {
 }
 
 export class SendQueue {
-  readonly #submitter: Submitter;
-  readonly #timeoutMs: number;
   readonly #clock = new Clock();
 
   #running = false;
   /** The submissions beyond `txsPerCall` for each call that has ended. */
   #excess = 0;
   /** The calls that need a nonce. */
-  #unsigned: Call[] = [];
+  protected unsigned: Call[] = [];
 
   /** The unsettled flights of the current batch. */
-  #batch: Flight[] = [];
+  protected batch: Flight[] = [];
   /** The account's next nonce, if the latest round has shown that nonces are missing below the batch. */
-  #gap: number | undefined;
+  protected gap: number | undefined;
   /**
    * The no-ops for the missing nonces. They are kept between rounds, so that a wallet is prompted only once for each.
    */
-  readonly #fillers = new Map<number, Flight>();
+  protected readonly fillers = new Map<number, Flight>();
   /** The reason for the latest timeout or cancellation. */
   #abortReason: unknown;
+  /** The last flight of the latest round if it was executed, and when its nonce stops being a guide to the next. */
+  #executed: { flight: Flight; until: number } | undefined;
+  /** See `sharedLifetimeMs`. */
+  #sharedUntil = 0;
+  /** Whether a call with a key keeps its nonce while it waits for a lower nonce, instead of signing again. */
+  protected readonly keysKeepNonces: boolean = false;
 
   constructor(
-    submitter: Submitter,
+    readonly submitter: Submitter,
     readonly account: string,
     readonly keys: [Signer, ...Signer[]],
-    timeoutMs: number,
-  ) {
-    this.#submitter = submitter;
-    this.#timeoutMs = timeoutMs;
-  }
+    readonly timeoutMs: number,
+  ) {}
 
   async send(messages: object[], options: SendOptions): Promise<Receipt<any>> {
     return this.#enqueue(contentOf(messages, options), options.signal, this.#deadline());
@@ -171,7 +139,7 @@ export class SendQueue {
       // The payload's format and its signers are checked before the key, so these errors can hide the key's record.
       if (malformed || hasCode(cause, 'bad_signature')) {
         const record = await withTimeout(signal, Math.max(deadline - this.#clock.now(), 0), (signal) =>
-          this.#submitter.keyRecord(this.account, key, signal),
+          this.submitter.keyRecord(this.account, key, signal),
         ).catch(() => undefined); // the refusal is the more useful cause
         if (record) return { ...record };
       }
@@ -181,21 +149,25 @@ export class SendQueue {
   }
 
   #deadline(): number {
-    return this.#clock.now() + this.#timeoutMs;
+    return this.#clock.now() + this.timeoutMs;
   }
 
   /** Queues a call and waits for its result. Ends the call if its signal is aborted or it times out. */
   async #enqueue<Result>(content: Content, signal: AbortSignal | undefined, deadline: number): Promise<Result> {
     const call = new Call<Result>(content, deadline);
-    this.#unsigned.push(call);
+    this.add(call);
     if (!this.#running) void this.#run();
     while (!signal?.aborted && this.#clock.now() < deadline) {
       if (await pause(signal, Math.max(deadline - this.#clock.now(), deadlinePollMs), call.result)) return call.result;
     }
-    this.#abortReason = signal?.reason ?? new DOMException(`no result within ${this.#timeoutMs} ms`, 'TimeoutError');
-    const cause = this.#submitter.lastFailure ?? this.#abortReason;
+    this.#abortReason = signal?.reason ?? new DOMException(`no result within ${this.timeoutMs} ms`, 'TimeoutError');
+    const cause = this.submitter.lastFailure ?? this.#abortReason;
     call.giveUp(call.tx ? cause : new UnavailableError(`nothing was sent: ${messageOf(cause)}`, { cause }));
     return call.result;
+  }
+
+  protected add(call: Call): void {
+    this.unsigned.push(call);
   }
 
   /** Processes batches until no call is left. */
@@ -203,24 +175,24 @@ export class SendQueue {
     this.#running = true;
     for (let idleRounds = 0; ; ) {
       await Promise.resolve(); // calls that start together share a batch
-      this.#batch = this.#batch.filter((flight) => !flight.call!.ended);
+      this.batch = this.batch.filter((flight) => !flight.call!.ended);
       // Unsigned calls wait for an empty batch, because only then is the account's next nonce free.
-      if (this.#batch.length === 0) {
-        this.#gap = undefined;
-        this.#fillers.clear();
+      if (this.batch.length === 0) {
+        this.gap = undefined;
+        this.fillers.clear();
         idleRounds = 0;
-        const unsigned = this.#takeUnsigned();
+        const unsigned = this.takeUnsigned();
         if (unsigned.length === 0) break;
         await this.#signBatch(unsigned);
         continue;
       }
-      const calls = this.#batch.map((flight) => flight.call!);
+      const calls = this.batch.map((flight) => flight.call!);
       await this.#onBehalfOf(calls, async (signal) => {
         if (idleRounds > roundsWithoutBackoff) await pause(signal, backoffMs(idleRounds - roundsWithoutBackoff));
         await this.#round(signal);
       });
       this.#excess = Math.max(this.#excess - txsPerCall * calls.filter((call) => call.ended).length, 0);
-      idleRounds = this.#batch.length < calls.length ? 0 : idleRounds + 1;
+      idleRounds = this.batch.length < calls.length ? 0 : idleRounds + 1;
     }
     this.#running = false;
   }
@@ -230,7 +202,7 @@ export class SendQueue {
    * it, so full batches would make a backlog of rejections take quadratic work. The window shrinks with each submission
    * and grows with each call that ends, like a token bucket.
    */
-  get #window(): number {
+  protected get window(): number {
     return Math.min(Math.max(maxExcess - this.#excess, 1), maxCalls);
   }
 
@@ -238,14 +210,14 @@ export class SendQueue {
    * Removes the calls for the next batch from the queue. Either all of them have an idempotency key, or none does. A
    * key that is already settled leaves its nonce unused, and a call without a key would have to pay to fill that gap.
    */
-  #takeUnsigned(): Call[] {
-    const waiting = this.#unsigned.filter((call) => !call.ended);
+  protected takeUnsigned(): Call[] {
+    const waiting = this.unsigned.filter((call) => !call.ended);
     const limit = this.#clock.now() + minTimeLeftMs;
     const late = (call: Call) => call.deadline < limit;
     const calls = [...waiting.filter((call) => !late(call)), ...waiting.filter(late)];
     const keyed = (call: Call) => call.content.idempotency_key !== undefined;
-    const batch = new Set(calls.filter((call) => keyed(call) === keyed(calls[0])).slice(0, this.#window));
-    this.#unsigned = calls.filter((call) => !batch.has(call));
+    const batch = new Set(calls.filter((call) => keyed(call) === keyed(calls[0])).slice(0, this.window));
+    this.unsigned = calls.filter((call) => !batch.has(call));
     // Calls that repeat an earlier call's key go last, where their unused nonces block nothing.
     const seen = new Set<string | undefined>();
     const originals = [...batch].filter(({ content: { idempotency_key: key } }) => !seen.has(key) && seen.add(key));
@@ -267,8 +239,7 @@ export class SendQueue {
   /** Signs calls with consecutive nonces and adds them to the batch. A call that fails or has ended uses no nonce. */
   #signBatch(calls: Call[]): Promise<void> {
     return this.#onBehalfOf(calls, async (signal) => {
-      // The nonce is not cached, because other processes may share the account.
-      const next = await this.#submitter.next(this.account, signal);
+      const next = await this.#next(signal);
       for (const call of calls) {
         if (call.ended) continue;
         const draft = { ...next, ...call.content };
@@ -279,10 +250,22 @@ export class SendQueue {
           continue;
         }
         call.tx = tx;
-        this.#batch.push(draft.idempotency_key ? new KeyedFlight(draft, call) : new Flight(draft, call));
+        this.batch.push(draft.idempotency_key ? new KeyedFlight(draft, call) : new Flight(draft, call));
         next.nonce++;
       }
     });
+  }
+
+  /**
+   * Returns the chain and the first nonce for a batch. If another sender has used a remembered nonce in the meantime,
+   * that costs a round, just like losing the race after a read.
+   */
+  async #next(signal: AbortSignal): Promise<Pick<Draft, 'chain_id' | 'genesis'> & { nonce: number }> {
+    const [executed, now] = [this.#executed, performance.now()];
+    this.#executed = undefined;
+    if (!executed || now >= executed.until || now < this.#sharedUntil) return this.submitter.next(this.account, signal);
+    const { draft, nonce } = executed.flight;
+    return { chain_id: draft.chain_id, genesis: draft.genesis, nonce: nonce + 1 };
   }
 
   /** Signs a draft with a new salt. Returns undefined if `abandoned` settles first, as a wallet may never respond. */
@@ -298,60 +281,70 @@ export class SendQueue {
   /** Submits the batch once, and keeps the flights that are still unsettled. */
   async #round(signal: AbortSignal): Promise<void> {
     // Defer the flights beyond the window that are only waiting for a lower nonce.
-    let count = this.#batch.length;
-    while (count > this.#window && this.#batch[count - 1].missingNonce !== undefined) count--;
-    const deferred = this.#batch.slice(count);
-    const flights = this.#withFillers(this.#batch.slice(0, count));
+    let count = this.batch.length;
+    while (count > this.window && this.batch[count - 1].missingNonce !== undefined) count--;
+    const deferred = this.batch.slice(count);
+    const flights = this.#withFillers(this.batch.slice(0, count));
     await this.#signNoops(flights);
 
     // Each no-op goes ahead of the transaction that it cancels.
     const transactions = flights.flatMap(({ noop, tx }) => [noop ?? [], tx ?? []].flat());
-    const outcomes = await this.#submitter.submitAll(transactions, signal, attemptMs);
+    const outcomes = await this.submitter.submitAll(transactions, signal, attemptMs);
 
+    const keepsNonce = (flight: Flight) => this.keysKeepNonces || !(flight instanceof KeyedFlight);
     const dead: Call[] = [];
     let blocked: Error | undefined; // why a lower nonce cannot be filled
-    this.#batch = [];
-    this.#gap = undefined;
+    this.batch = [];
+    this.gap = undefined;
     for (const flight of flights) {
       flight.noopOutcome = flight.noop && outcomes.shift();
       flight.outcome = flight.tx && outcomes.shift();
       // Submissions that an outage or another sender has wasted do not count against the window.
       const verdicts = [flight.outcome, flight.noopOutcome].filter(Boolean).map((got) => verdictOf(got, flight.nonce));
       if (verdicts.some((v) => v !== 'undecided' && v !== 'nonceTaken')) this.#excess += verdicts.length;
-      const pending = this.#batch.at(-1)?.nonce === flight.nonce - 1;
+      if (!flight.noop && verdicts[0] === 'nonceTaken') this.#sharedUntil = performance.now() + sharedLifetimeMs;
+      const pending = this.keysKeepNonces || this.batch.at(-1)?.nonce === flight.nonce - 1;
       const state = flight.call && flight.settle({ blocked, pending });
       const cause = errorIn(flight.outcome)?.cause;
       if (cause instanceof TLSSetupError) flight.call!.giveUp(cause);
       if (state === 'dead') dead.push(flight.call!);
       if (state === 'open') {
-        this.#batch.push(flight);
+        this.batch.push(flight);
         // A call with a key does not pay for fillers, because it can sign again instead.
-        if (!(flight instanceof KeyedFlight)) this.#gap ??= flight.missingNonce;
+        if (keepsNonce(flight)) this.gap ??= flight.missingNonce;
       }
       blocked ??= flight.noopRefusal;
     }
     const last = flights.at(-1)!;
     for (const flight of deferred) {
-      if (flight instanceof KeyedFlight) {
-        dead.push(flight.call!); // with a key, signing again is always safe
-      } else if (!blocked || flight.settle({ blocked, pending: false }) === 'open') {
-        this.#batch.push(flight);
+      // With a key, signing again is always safe.
+      const state = !keepsNonce(flight) ? 'dead' : blocked ? flight.settle({ blocked, pending: false }) : 'open';
+      if (state === 'dead') dead.push(flight.call!);
+      if (state === 'open') {
+        this.batch.push(flight);
         // No response reveals a gap at the end of the round, and a node would wait 2 s for the missing nonce.
-        this.#gap ??= verdictOf(last.outcome, last.nonce) === 'rejected' ? last.nonce : last.nonce + 1;
+        this.gap ??= flights.find(({ leftNonceUnused }) => leftNonceUnused)?.nonce ?? last.nonce + 1;
       }
     }
-    this.#unsigned.unshift(...dead);
+    const executed = [last.outcome, last.noopOutcome].some((got) => got?.status === 'fulfilled');
+    this.#executed = executed ? { flight: last, until: performance.now() + nonceLifetimeMs } : undefined;
+    this.afterRound(flights, dead);
+  }
+
+  /** Ends a round in which `flights` were submitted. The transactions of the `dead` calls have lost their nonces. */
+  protected afterRound(_flights: Flight[], dead: Call[]): void {
+    this.unsigned.unshift(...dead);
   }
 
   /** Returns the batch, which is in nonce order, with a no-op flight for each missing nonce. */
   #withFillers(batch: Flight[]): Flight[] {
     const flights: Flight[] = [];
-    let next = this.#gap ?? Infinity;
+    let next = this.gap ?? Infinity;
     let room = maxCalls;
     for (const flight of batch) {
       for (; next < flight.nonce && room > 0; next++, room--) {
-        if (!this.#fillers.has(next)) this.#fillers.set(next, new Flight({ ...flight.draft, nonce: next }));
-        flights.push(this.#fillers.get(next)!);
+        if (!this.fillers.has(next)) this.fillers.set(next, new Flight({ ...flight.draft, nonce: next }));
+        flights.push(this.fillers.get(next)!);
       }
       flights.push(flight);
       next = Math.max(next, flight.nonce + 1);
@@ -361,7 +354,7 @@ export class SendQueue {
 
   /** Signs the missing no-ops. Once a wallet has refused one, it is not asked for the later ones. */
   async #signNoops(flights: Flight[]): Promise<void> {
-    const abandoned = Promise.allSettled(this.#batch.map((flight) => flight.call!.result));
+    const abandoned = Promise.allSettled(this.batch.map((flight) => flight.call!.result));
     let refusal: Error | undefined;
     for (const flight of flights) {
       if (flight.needsNoop && !refusal) {

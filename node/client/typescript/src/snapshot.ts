@@ -16,6 +16,12 @@ export type QueryMethods<A extends Application> = {
     : never;
 };
 
+export type QueryMethodsWithHeight<A extends Application> = {
+  [P in keyof A['queries']]: A['queries'][P] extends { args: infer Args; result: infer Result }
+    ? (...args: Arguments<Args, CallOptions>) => Promise<{ result: Result; height: number }>
+    : never;
+};
+
 /** Encodes the arguments of a query. An array repeats the parameter, and undefined omits it. */
 export function searchParams(args: object | undefined): URLSearchParams {
   const query = new URLSearchParams();

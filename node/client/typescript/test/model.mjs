@@ -33,6 +33,7 @@ export class Model {
   records = new Map();
   blocks = [];
   blockReads = 0;
+  nonceReads = 0;
   requests = [];
   signatures = 0;
   /** Returns a node's response to one transaction. `execute` returns the honest one. */
@@ -80,7 +81,7 @@ export class Model {
   submitter() {
     return new Submitter(new Nodes({ nodes: urls, hedgeMs: 60_000, onInvalidResponse() {} }), {
       trust: async () => chain,
-      account: async () => ({ nonce: this.executed.length }),
+      account: async () => (this.nonceReads++, { nonce: this.executed.length }),
       keyRecord: async (_account, idempotencyKey) => this.records.get(idempotencyKey),
       block: async (height) => {
         this.blockReads++;
