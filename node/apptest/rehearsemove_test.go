@@ -88,7 +88,7 @@ func TestRehearsalComparesMaps(t *testing.T) {
 				shown := slices.ContainsFunc(r.Conversions[0].Examples, func(e adminapi.ConversionExample) bool {
 					return slices.Contains(e.Fields, adminapi.FieldDifference{Path: "points", Current: "100", New: "0"})
 				})
-				if r.DifferenceCount != want || r.Conversions[0].Changed != want || !shown {
+				if r.DifferenceCount != 0 || r.Conversions[0].Changed != want || !shown {
 					t.Errorf("%s, %d blocks: %+v", version, blocks, r)
 				}
 			}

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxCompared limits how many differences from the replayed blocks are counted, because their keys stay in memory.
+	// maxCompared limits how many differences from the replayed blocks are counted, to bound the time.
 	maxCompared = 100_000
 	// maxExamples is how many entries a rehearsal shows for each map or category, and maxFields is how many fields it
 	// shows for each entry.
@@ -27,15 +27,13 @@ const (
 	maxValueBytes = 240
 )
 
-// compareStates records in out the state entries that would differ with the rehearsed version: those that it has
-// written differently in the replayed blocks, and those that the conversions of trial change.
+// compareStates records in out the state entries that the rehearsed version has written differently in the replayed
+// blocks. It records separately what the conversions of trial change, which would otherwise hide those differences.
 func compareStates(
 	ctx context.Context, out *adminapi.Rehearsal, actual *statemachine.State, r *statemachine.Rehearsal,
 	trial *statemachine.MigrationTrial,
 ) error {
-	counted := map[[2]string]bool{}
 	if err := r.Compare(ctx, actual, func(d statemachine.Difference) bool {
-		counted[[2]string{d.Group, d.Key}] = true
 		out.DifferenceCount++
 		out.Prefixes[d.Group]++
 		if out.Prefixes[d.Group] <= maxExamples {
@@ -52,23 +50,19 @@ func compareStates(
 		if n := len(out.Conversions); n == 0 || out.Conversions[n-1].To != after.Map {
 			out.Conversions = append(out.Conversions, adminapi.Conversion{From: before.Map, To: after.Map})
 		}
-		changed := addConversion(&out.Conversions[len(out.Conversions)-1], before, after)
-		if changed && !counted[[2]string{after.Map, string(after.Key)}] {
-			out.DifferenceCount++
-			out.Prefixes[after.Map]++
-		}
+		addConversion(&out.Conversions[len(out.Conversions)-1], before, after)
 	})
 }
 
-// addConversion counts a converted entry in c, and reports whether an existing field has changed. It keeps the entry as
-// an example if no earlier example shows the same kind of change, so that a rare loss of data is visible too.
-func addConversion(c *adminapi.Conversion, before, after statemachine.MapEntry) (changed bool) {
+// addConversion counts a converted entry in c. It keeps the entry as an example if no earlier example shows the same
+// kind of change, so that a rare loss of data is visible too.
+func addConversion(c *adminapi.Conversion, before, after statemachine.MapEntry) {
 	diffs := diffJSON("", before.Value, after.Value)
 	fields := firstFields(slices.DeleteFunc(diffs, func(f adminapi.FieldDifference) bool {
 		return f.Current == ""
 	}))
 	c.Entries++
-	if changed = len(fields) > 0; changed {
+	if len(fields) > 0 {
 		c.Changed++
 	}
 	alike := func(e adminapi.ConversionExample) bool {
@@ -82,7 +76,6 @@ func addConversion(c *adminapi.Conversion, before, after statemachine.MapEntry) 
 			NewKey: string(after.Key), NewValue: excerpt(after.Value, 0), Fields: fields,
 		})
 	}
-	return changed
 }
 
 // isZeroJSON reports whether a JSON value is absent, empty or zero.

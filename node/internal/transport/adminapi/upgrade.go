@@ -61,9 +61,8 @@ type Rehearsal struct {
 	// them.
 	RejectedCount int                  `json:"rejected_count"`
 	Rejected      []RehearsalRejection `json:"rejected"`
-	// DifferenceCount is the number of state entries that differ between the two versions, including those that a
-	// conversion changes. Prefixes breaks this number down by map or category. Differences lists a few of the entries
-	// that differ for another reason than their conversion.
+	// DifferenceCount is the number of state entries that differ between the two versions, once the current entries
+	// have been converted. Prefixes breaks this number down by map or category, and Differences lists a few of them.
 	DifferenceCount int                   `json:"difference_count"`
 	Prefixes        map[string]int        `json:"prefixes"`
 	Differences     []RehearsalDifference `json:"differences"`
