@@ -88,6 +88,10 @@ func checkPackage(t *testing.T, deb, name, arch string) {
 		mustHave(t, list, "./usr/"+file+"\n")
 	}
 	for line := range strings.Lines(list) {
+		if secret := strings.HasSuffix(line, "/keys/\n") || strings.HasSuffix(line, "/etc/baton-validator/\n"); line[0] == 'd' &&
+			secret != strings.HasPrefix(line, "drwx------") {
+			t.Errorf("wrong permissions: %s", line)
+		}
 		if strings.Contains(line, " ./var") || strings.Contains(line, " ./etc") && line[0] != 'd' {
 			t.Errorf("the package owns %s", line)
 		}

@@ -1,9 +1,9 @@
 // Package deb builds the Debian packages and release artifacts. `make deb` runs build.sh, which compiles baton and runs
-// it to generate the manual pages and shell completions. nfpm then packages these files with the units from
+// it to generate the manual pages and shell completions. dpkg-deb then packages these files with the units from
 // scripts/systemd and the licences of all linked code. `make deb NAME=baton-validator` packages the validator.
 //
 // `make release` runs build.sh for both binaries on amd64 and arm64, and adds tarballs and checksums. The build is
-// reproducible, given the same commit and the same versions of Go, GNU tar and gzip.
+// reproducible, given the same commit and the same versions of Go, dpkg, xz, GNU tar and gzip.
 //
 // `make deb MAIN=DIR` packages an application whose main package, in DIR, calls cli.Main("shop", ...). The package is
 // called shop, and /usr/bin/shop is a link to /usr/bin/baton. The units, user, directories, alerts and guides are the
