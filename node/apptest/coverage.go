@@ -1,6 +1,7 @@
 package apptest
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -10,11 +11,20 @@ import (
 	"github.com/baton-ha/baton/node/chain/statemachine"
 )
 
+// Unreached lists the parts of an application that a simulation is not expected to reach, by name.
+type Unreached struct {
+	// Maps lists maps and values that no message writes, such as settings that only Genesis or a migration sets.
+	Maps []string
+	// Scheduled lists [chain.OnTime] messages that never run successfully.
+	Scheduled []string
+	// Events lists types in [chain.App.Events] that are never emitted.
+	Events []string
+}
+
 // coverage tracks which declarations of an application no run of a simulation has reached yet. A name that several
 // versions declare counts once. It is not safe for concurrent use.
 type coverage struct {
 	unwritten, unrun, unemitted nameSet
-	declaresMaps, changedState  bool
 }
 
 func newCoverage(ex *statemachine.Executor, versions []chain.App) coverage {
@@ -27,13 +37,11 @@ func newCoverage(ex *statemachine.Executor, versions []chain.App) coverage {
 			c.unemitted.add(e.Name)
 		}
 	}
-	c.declaresMaps = len(c.unwritten) > 0
 	return c
 }
 
 // add records what one block has reached.
 func (c *coverage) add(reached statemachine.Coverage, events []block.Event) {
-	c.changedState = c.changedState || reached.ChangedState
 	c.unwritten.remove(reached.Maps...)
 	c.unrun.remove(reached.Scheduled...)
 	for _, e := range events {
@@ -41,13 +49,33 @@ func (c *coverage) add(reached statemachine.Coverage, events []block.Event) {
 	}
 }
 
-// gaps returns one line for each kind of declaration that was not fully reached.
-func (c *coverage) gaps() []string {
-	return slices.Concat(
-		c.unwritten.describe("maps that no message wrote"),
-		c.unrun.describe("scheduled messages that never ran successfully"),
-		c.unemitted.describe("declared events that were never emitted"),
-	)
+// report describes the unreached declarations that are not expected, and returns "" if there are none. It ends with a
+// line of Go that expects all of them.
+func (c *coverage) report(expected Unreached) string {
+	var problems, fields []string
+	for _, kind := range []struct {
+		field, problem string
+		unreached      nameSet
+		expected       []string
+	}{
+		{"Maps", "maps that no message wrote", c.unwritten, expected.Maps},
+		{"Scheduled", "scheduled messages that never ran successfully", c.unrun, expected.Scheduled},
+		{"Events", "declared events that were never emitted", c.unemitted, expected.Events},
+	} {
+		names := maps.Clone(kind.unreached)
+		if names.remove(kind.expected...); len(names) > 0 {
+			problems = append(problems, "\t"+kind.problem+": "+strings.Join(names.sorted(), ", ")+"\n")
+		}
+		if names.add(kind.expected...); len(names) > 0 {
+			fields = append(fields, fmt.Sprintf("%s: %#v", kind.field, names.sorted()))
+		}
+	}
+	if len(problems) == 0 {
+		return ""
+	}
+	return "the simulation has not tested all of the application:\n" + strings.Join(problems, "") +
+		"Set Simulation.Next to send messages that reach them. If that is impossible, add this to the Simulation:\n" +
+		"\tUnreached: apptest.Unreached{" + strings.Join(fields, ", ") + "},\n"
 }
 
 type nameSet map[string]bool
@@ -64,10 +92,4 @@ func (s nameSet) remove(names ...string) {
 	}
 }
 
-// describe returns a line with the label and the sorted names, or no line if the set is empty.
-func (s nameSet) describe(label string) []string {
-	if len(s) == 0 {
-		return nil
-	}
-	return []string{label + ": " + strings.Join(slices.Sorted(maps.Keys(s)), ", ")}
-}
+func (s nameSet) sorted() []string { return slices.Sorted(maps.Keys(s)) }

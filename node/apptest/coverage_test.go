@@ -3,9 +3,6 @@ package apptest
 import (
 	"errors"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 
@@ -63,77 +60,47 @@ func newBatchLedger(version string) chain.App {
 	return app
 }
 
-func TestSimulateNamesWhatItNeverReached(t *testing.T) {
+func TestSimulateFailsOnWhatItNeverReached(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
 	valid := func(chain.Reader, *rand.Rand) (string, any) {
 		return "ann", createAccounts{[]batchItem{{1, ledgerCode}, {2, 0}}}
 	}
-	everything := []string{
-		"maps that no message wrote: accounts, settings, transfers",
-		"scheduled messages that never ran successfully: expire, review",
-		"declared events that were never emitted: created",
-	}
+	const advice = `Unreached: apptest.Unreached{Maps: []string{"settings", "transfers"}, Scheduled: []string{"expire"}},`
 	for name, c := range map[string]struct {
-		next  func(chain.Reader, *rand.Rand) (string, any)
-		steps string
-		fails bool
-		gaps  []string
+		next      func(chain.Reader, *rand.Rand) (string, any)
+		unreached Unreached
+		steps     string
+		want      []string // parts of the report; none if the simulation passes
 	}{
-		"random messages": {fails: true, gaps: everything},
-		"valid messages": {next: valid, gaps: []string{
-			"maps that no message wrote: settings, transfers", "scheduled messages that never ran successfully: expire",
+		"random messages": {want: []string{
+			"maps that no message wrote: accounts, settings, transfers\n",
+			"scheduled messages that never ran successfully: expire, review\n",
+			"declared events that were never emitted: created\n", `Events: []string{"created"}},`,
 		}},
-		"replayed steps": {steps: "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20", gaps: everything},
+		"some gaps are expected": {
+			next: valid, unreached: Unreached{Maps: []string{"settings"}},
+			want: []string{"maps that no message wrote: transfers\n", advice},
+		},
+		"the advice is followed": {
+			next: valid, unreached: Unreached{Maps: []string{"settings", "transfers"}, Scheduled: []string{"expire"}},
+		},
+		"replayed steps": {steps: "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(envSteps, c.steps)
-			s := newSimulator(t, newBatchLedger("1"), func(chain.Reader) error { return nil },
-				Simulation{Runs: 1, Sends: 20, Next: c.next, Upgrades: []chain.App{newBatchLedger("2")}})
-			report := s.runAll()
-			if c.fails && !strings.Contains(report, "no transaction changed") || !c.fails && report != "" {
-				t.Errorf("got the report %q, want a failure: %t", report, c.fails)
+			report := newSimulator(t, newBatchLedger("1"), func(chain.Reader) error { return nil }, Simulation{
+				Runs: 1, Sends: 20, Next: c.next, Unreached: c.unreached, Upgrades: []chain.App{newBatchLedger("2")},
+			}).runAll()
+			if c.want == nil && report != "" {
+				t.Errorf("the simulation failed: %s", report)
 			}
-			if got := s.coverage.gaps(); !slices.Equal(got, c.gaps) {
-				t.Errorf("got %q, want %q", got, c.gaps)
+			for _, part := range c.want {
+				if !strings.Contains(report, part) {
+					t.Errorf("the report lacks %q:\n%s", part, report)
+				}
 			}
 		})
-	}
-}
-
-// An application whose handlers only move balances cannot pass until its test follows the advice in the failure.
-func TestSimulateAdvisesAHandlerForGenesisSettings(t *testing.T) {
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
-	setting := chain.NewValue[uint64]("setting")
-	app := chain.App{
-		Name: "ledger", Version: "1", Handlers: chain.Handlers{chain.Uses(setting), chain.Transfers()},
-		Genesis: func(ctx *chain.Context, _ *chain.Genesis) error { return setting.Set(ctx, 1) },
-	}
-	simulate := func() string {
-		return newSimulator(t, app, func(chain.Reader) error { return nil }, Simulation{Runs: 1, Sends: 20}).runAll()
-	}
-	if report := simulate(); !strings.Contains(report, "add such a handler") {
-		t.Errorf("got the report %q, want the advice to add a handler", report)
-	}
-	app.Handlers = append(app.Handlers,
-		chain.On("change_setting", func(ctx *chain.Context, _ struct{}) error { return setting.Set(ctx, 2) }))
-	if report := simulate(); report != "" {
-		t.Errorf("got the report %q with the handler, want none", report)
-	}
-}
-
-// A test cannot read its own log, so this test runs another test in a child process.
-func TestSimulateLogsWhatItNeverReached(t *testing.T) {
-	if testing.Short() {
-		t.Skip("too long for -short")
-	}
-	const want = "maps that no message wrote: settings, transfers"
-	out, err := exec.CommandContext(t.Context(), os.Args[0], "-test.v",
-		"-test.run=^TestSimulateNamesWhatItNeverReached$/^valid_messages$").CombinedOutput()
-	if err != nil || !strings.Contains(string(out), want) {
-		t.Errorf("got %v, want a passing test that logs %q:\n%s", err, want, out)
 	}
 }

@@ -11,12 +11,10 @@ import (
 // Coverage describes which parts of an App the messages in a block have reached. It ignores changes that were rolled
 // back, and migrations, which change the state without running a message handler.
 type Coverage struct {
-	// Maps lists the maps in which an entry was set or deleted.
+	// Maps lists the maps in which a transaction left an entry with a different value.
 	Maps []string
 	// Scheduled lists the types of the scheduled messages that ran successfully.
 	Scheduled []string
-	// ChangedState is true if a transaction left a map entry or a raw key of the App with a different value.
-	ChangedState bool
 }
 
 // Coverage returns what the recorded transactions have reached.
@@ -68,7 +66,9 @@ func (c *Coverage) add(ex *execution, tx *Tx, due *scheduledMessage) {
 			continue
 		}
 		seen[saved.entry] = true
-		c.ChangedState = c.ChangedState || !sameValue(saved.oldEntry.value, saved.entry.value)
+		if sameValue(saved.oldEntry.value, saved.entry.value) {
+			continue
+		}
 		for _, m := range ex.code.maps {
 			if !m.replaced && ownsKey(m.MapInfo, key) {
 				c.Maps = appendIfMissing(c.Maps, m.Name)

@@ -26,16 +26,16 @@ func (l *timedChain) expectCoverage(want Coverage, d time.Duration, txs ...*Tx) 
 
 func TestCoverageOfWrites(t *testing.T) {
 	texts, empty := chain.NewMap("texts", indexByLength()), chain.NewMap[int, string]("empty")
-	written, changed := Coverage{Maps: []string{"texts"}}, Coverage{Maps: []string{"texts"}, ChangedState: true}
+	changed := Coverage{Maps: []string{"texts"}}
 	for name, c := range map[string]struct {
 		handle func(ctx *chain.Context) error
 		want   Coverage
 	}{
 		"set":            {func(ctx *chain.Context) error { return texts.Set(ctx, 2, "b") }, changed},
 		"delete":         {func(ctx *chain.Context) error { return texts.Delete(ctx, 1) }, changed},
-		"same value":     {func(ctx *chain.Context) error { return texts.Set(ctx, 1, "a") }, written},
+		"same value":     {func(ctx *chain.Context) error { return texts.Set(ctx, 1, "a") }, Coverage{}},
 		"delete nothing": {func(ctx *chain.Context) error { return texts.Delete(ctx, 2) }, Coverage{}},
-		"raw key":        {func(ctx *chain.Context) error { return ctx.Set([]byte("texts"), []byte("b")) }, Coverage{ChangedState: true}},
+		"raw key":        {func(ctx *chain.Context) error { return ctx.Set([]byte("texts"), []byte("b")) }, Coverage{}},
 		"balance":        {func(ctx *chain.Context) error { return ctx.Mint(ctx.Sender(), "gold", chain.NewAmount(1)) }, Coverage{}},
 		"rolled back": {func(ctx *chain.Context) error {
 			_ = ctx.Try(func() error { return errors.Join(texts.Set(ctx, 2, "b"), errors.New("refused")) })
@@ -43,10 +43,10 @@ func TestCoverageOfWrites(t *testing.T) {
 		}, Coverage{}},
 		"restored": {func(ctx *chain.Context) error {
 			return errors.Join(texts.Set(ctx, 1, "bb"), ctx.Try(func() error { return texts.Set(ctx, 1, "a") }))
-		}, written},
+		}, Coverage{}},
 		"only the schema remains": {func(ctx *chain.Context) error {
 			return errors.Join(empty.Set(ctx, 1, "a"), empty.Delete(ctx, 1))
-		}, Coverage{Maps: []string{"empty"}}},
+		}, Coverage{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			app := newSchedulerApp("a", chain.Uses(texts, empty),
@@ -60,7 +60,7 @@ func TestCoverageOfWrites(t *testing.T) {
 
 func TestCoverageOfScheduledMessages(t *testing.T) {
 	for text, want := range map[string]Coverage{
-		"fine":          {Scheduled: []string{"note"}, ChangedState: true},
+		"fine":          {Scheduled: []string{"note"}},
 		"bad rejection": {},
 		"bad error":     {},
 	} {
@@ -81,7 +81,7 @@ func TestCoverageDuringMigration(t *testing.T) {
 			chain.On("delete", func(ctx *chain.Context, _ struct{}) error { return moved.Delete(ctx, 0) })))
 	l.send(fill{0, 2})
 	l.mustUpgrade("b")
-	l.expectCoverage(Coverage{Maps: []string{"new"}, ChangedState: true}, 0, l.tx(struct{}{}))
+	l.expectCoverage(Coverage{Maps: []string{"new"}}, 0, l.tx(struct{}{}))
 	l.expectCoverage(Coverage{}, chain.StepPause)
 	if maps, scheduled := l.leader.Coverable("b"); fmt.Sprint(maps, scheduled) != "[new] [note]" {
 		t.Errorf("got the maps %q and the scheduled messages %q, want new and note", maps, scheduled)
