@@ -88,7 +88,11 @@ func TestRehearsalComparesMaps(t *testing.T) {
 				shown := slices.ContainsFunc(r.Conversions[0].Examples, func(e adminapi.ConversionExample) bool {
 					return slices.Contains(e.Fields, adminapi.FieldDifference{Path: "points", Current: "100", New: "0"})
 				})
-				if r.DifferenceCount != 0 || r.Conversions[0].Changed != want || !shown {
+				replayed := 0
+				if version == "lossy" && blocks > 0 {
+					replayed = 2 // the cards that earn points after their conversion
+				}
+				if r.DifferenceCount != replayed || r.Conversions[0].Changed != want || !shown {
 					t.Errorf("%s, %d blocks: %+v", version, blocks, r)
 				}
 			}
