@@ -174,7 +174,10 @@ func TestSimulation(t *testing.T) {
 			return fmt.Errorf("%d gold are offered, and the escrow holds %s", offered, held)
 		}
 		return err
-	}, apptest.Simulation{Options: options(), Upgrades: []chain.App{V2()}, Next: cancelSometimes, Runs: 1})
+	}, apptest.Simulation{
+		Options: options(), Upgrades: []chain.App{V2()}, Next: cancelSometimes, Runs: 1,
+		Unreached: apptest.Unreached{Maps: []string{"settings"}}, // only Genesis and the migration write it
+	})
 }
 
 // cancelSometimes supplements the randomly generated messages, which would never contain the id of an existing offer.
