@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -82,5 +83,29 @@ func TestLoadGenesisErrors(t *testing.T) {
 	if _, err := baton.LoadGenesis(missing); !errors.Is(err, os.ErrNotExist) ||
 		!strings.Contains(err.Error(), missing) {
 		t.Errorf("missing file: %v", err)
+	}
+}
+
+func TestGenesisIsReusedOnlyIfUnchanged(t *testing.T) {
+	dir := writeCluster(t, 1)
+	path := filepath.Join(dir, "genesis.json")
+	n, err := baton.Open(filepath.Join(dir, "node1", "config.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := baton.ReusingGenesis(n)
+	if g, err := p.LoadGenesis(path); g != n.Genesis {
+		t.Errorf("the unchanged file was parsed again: %v", err)
+	}
+	data, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	other := "X" + n.Genesis.ChainID[1:]
+	if err := os.WriteFile(path, bytes.Replace(data, []byte(n.Genesis.ChainID), []byte(other), 1), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if g, err := p.LoadGenesis(path); err != nil || g.ChainID != other {
+		t.Errorf("got %+v, %v, want the chain ID %s", g, err, other)
 	}
 }

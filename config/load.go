@@ -35,6 +35,8 @@ type Program struct {
 	Modules []chain.Module
 	// Checkers are the modules that have their own rules for a node's settings.
 	Checkers []Checker
+
+	loaded *Node // see [Program.ReusingGenesis]
 }
 
 // Checker is implemented by a module with settings that only it can check, such as a URL that its driver parses.

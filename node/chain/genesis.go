@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -16,9 +15,6 @@ import (
 	"github.com/baton-ha/baton/node/chain/internal/appdef"
 	"github.com/baton-ha/baton/node/chain/internal/jsonscan"
 )
-
-// maxAssets is the maximum number of distinct assets in a genesis file. The limit per account is [appdef.MaxHoldings].
-const maxAssets = 65535
 
 // NativeAsset is the asset that exists on every chain, even if no account holds any of it.
 const NativeAsset = "native"
@@ -44,7 +40,8 @@ type Genesis struct {
 	// Listeners and Approvers are the external signers who authorize bridge operations and confirm upgrades.
 	Listeners SignerSet `json:"listeners"`
 	Approvers SignerSet `json:"approvers"`
-	// Balances holds the initial balances by account and asset. Every amount must be positive.
+	// Balances holds the initial balances by account and asset. Every amount must be positive. It is nil in
+	// the result of [Genesis.Packed].
 	Balances map[PublicKey]map[string]Amount `json:"balances"`
 	// TxAccesses is the maximum number of state accesses per transaction. It stops infinite loops, and limits how much
 	// a transaction can store. One access is counted for each [Context] call that reads or writes, for each entry that
@@ -58,6 +55,7 @@ type Genesis struct {
 	Modules []Module `json:"-"`
 
 	appFields *Fields
+	packed    *packedBalances // the balances, if Balances is nil
 }
 
 // DefaultTxAccesses is the default for [Genesis.TxAccesses]. It is roughly 10,000 times what a payment needs.
@@ -128,7 +126,7 @@ type SignerSet struct {
 // MarshalJSON encodes g as a genesis file. Empty key lists are written as [] rather than null.
 func (g Genesis) MarshalJSON() ([]byte, error) {
 	type plain Genesis // drops the MarshalJSON method, to avoid infinite recursion
-	c := plain(*g.clone())
+	c := plain(*g.Unpacked())
 	for _, s := range []*SignerSet{&c.Listeners, &c.Approvers} {
 		if s.PublicKeys == nil {
 			s.PublicKeys = []PublicKey{}
@@ -151,6 +149,15 @@ func (g Genesis) MarshalJSON() ([]byte, error) {
 // ParseGenesis parses and validates a genesis file. It rejects unknown, missing and duplicate fields, and sections
 // that belong to a module that is not in modules. Errors match [ErrBadGenesis].
 func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
+	g, err := ParsePackedGenesis(data, modules...)
+	if err != nil {
+		return nil, err
+	}
+	return g.Unpacked(), nil
+}
+
+// ParsePackedGenesis is like [ParseGenesis], but the result is [Genesis.Packed].
+func ParsePackedGenesis(data []byte, modules ...Module) (*Genesis, error) {
 	v, err := jsonscan.Scan(data, jsonscan.Limits{Depth: 1 + appdef.MaxPayloadDepth, Values: 1 << 24})
 	if syntax, ok := errors.AsType[*jsonscan.SyntaxError](err); ok {
 		line := 1 + bytes.Count(data[:min(syntax.Offset, len(data))], []byte("\n"))
@@ -211,7 +218,7 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 	if g.Created, err = time.Parse(time.RFC3339Nano, created); err != nil {
 		return nil, fmt.Errorf("%w: created: %w", ErrBadGenesis, err)
 	}
-	if g.Balances, err = readBalances(balances); err != nil {
+	if g.packed, err = readBalances(balances); err != nil {
 		return nil, fmt.Errorf("%w: balances: %w", ErrBadGenesis, err)
 	}
 	if err := g.Validate(); err != nil {
@@ -262,36 +269,6 @@ func ReadSignerSet(f *Fields) (SignerSet, error) {
 		s.PublicKeys[i] = k
 	}
 	return s, nil
-}
-
-func readBalances(v jsonscan.Value) (map[PublicKey]map[string]Amount, error) {
-	balances := make(map[PublicKey]map[string]Amount, len(v.List))
-	for i := range v.List {
-		name, holdings := v.List[i].Name, v.List[i].Value
-		k, err := parsePublicKey(name)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", codec.Quote(name), err)
-		}
-		if _, twice := balances[k]; twice {
-			return nil, fmt.Errorf("%s appears twice", k)
-		}
-		if holdings.Kind != jsonscan.KindObject {
-			return nil, fmt.Errorf("%s is %s, expected an object", k, holdings.Kind)
-		}
-		byAsset := make(map[string]Amount, len(holdings.List))
-		for j := range holdings.List {
-			asset, number := holdings.List[j].Name, holdings.List[j].Value
-			a, err := ParseAmount(string(number.Text))
-			if err != nil || number.Kind != jsonscan.KindString {
-				return nil, fmt.Errorf("%s: the amount of %s must be a string containing a plain decimal integer "+
-					"below 2^256", k,
-					codec.Quote(asset))
-			}
-			byAsset[string(asset)] = a
-		}
-		balances[k] = byAsset
-	}
-	return balances, nil
 }
 
 // maxGenesisProblems is how many problems [Genesis.Validate] describes. Every account of a large file may have the same
@@ -351,7 +328,7 @@ func (g *Genesis) Validate() error {
 		}
 		m.Validate(g, report)
 	}
-	g.validateBalances(report)
+	g.balances().validate(report)
 	if omitted > 0 {
 		problems[len(problems)-1] += fmt.Sprintf(", and %d more problems", omitted)
 	}
@@ -359,50 +336,6 @@ func (g *Genesis) Validate() error {
 		return nil
 	}
 	return fmt.Errorf("%w: %s", ErrBadGenesis, strings.Join(problems, "\n"))
-}
-
-func (g *Genesis) validateBalances(report func(format string, args ...any)) {
-	supply, fits, full := g.sumBalances()
-	for asset := range supply {
-		full = full && codec.ValidName(asset)
-	}
-	for k, byAsset := range g.Balances {
-		full = full && block.IsSafeKey(k) && len(byAsset) <= appdef.MaxHoldings
-	}
-	if !full {
-		g.reportInvalidBalances(report)
-	}
-	if !fits {
-		report("balances: the total supply of each asset must be below 2^256")
-	}
-	if len(supply) > maxAssets {
-		report("balances: %d assets, the limit is %d", len(supply), maxAssets)
-	}
-}
-
-// reportInvalidBalances reports each invalid balance, in a deterministic order.
-func (g *Genesis) reportInvalidBalances(report func(format string, args ...any)) {
-	for _, k := range g.accounts() {
-		byAsset := g.Balances[k]
-		if !block.IsSafeKey(k) {
-			report("balances.%s is %s", k, ErrUnsafeKey)
-		}
-		if len(byAsset) == 0 {
-			report("balances.%s is empty", k)
-		}
-		if len(byAsset) > appdef.MaxHoldings { // the account could outgrow its state entry as its balances increase
-			report("balances.%s: %d assets, the limit is %d", k, len(byAsset), appdef.MaxHoldings)
-		}
-		for _, asset := range slices.Sorted(maps.Keys(byAsset)) {
-			if !codec.ValidName(asset) {
-				report("balances.%s: asset %s is not a valid name (1 to %d characters from A-Z a-z 0-9 . _ : / -)",
-					k, codec.Quote([]byte(asset)), codec.MaxNameBytes)
-			}
-			if byAsset[asset].IsZero() {
-				report("balances.%s.%s is zero", k, asset)
-			}
-		}
-	}
 }
 
 // Problem describes why the set is invalid, or returns "" if it is valid.
@@ -434,29 +367,8 @@ func (s *SignerSet) Sorted() []PublicKey {
 	return keys
 }
 
-// accounts returns the accounts with a balance, sorted.
-func (g *Genesis) accounts() []PublicKey {
-	return slices.SortedFunc(maps.Keys(g.Balances), PublicKey.Compare)
-}
-
-// sumBalances returns the total supply of each asset. fits is false if a total exceeds 256 bits. full is false if an
-// account lists no assets, or lists a zero amount.
-func (g *Genesis) sumBalances() (total map[string]Amount, fits, full bool) {
-	total = map[string]Amount{NativeAsset: {}}
-	fits, full = true, true
-	for _, byAsset := range g.Balances {
-		full = full && len(byAsset) > 0
-		for asset, a := range byAsset {
-			sum, ok := total[asset].Add(a)
-			total[asset], fits = sum, fits && ok
-			full = full && !a.IsZero()
-		}
-	}
-	return total, fits, full
-}
-
-// clone returns a deep copy of g.
-func (g *Genesis) clone() *Genesis {
+// cloneSettings returns a deep copy of g without the balances.
+func (g *Genesis) cloneSettings() *Genesis {
 	c := *g
 	c.appFields, c.App = nil, bytes.Clone(g.App)
 	c.Listeners.PublicKeys = slices.Clone(g.Listeners.PublicKeys)
@@ -466,10 +378,7 @@ func (g *Genesis) clone() *Genesis {
 	for i, m := range c.Modules {
 		c.Modules[i] = m.Clone()
 	}
-	c.Balances = make(map[PublicKey]map[string]Amount, len(g.Balances))
-	for k, byAsset := range g.Balances {
-		c.Balances[k] = maps.Clone(byAsset)
-	}
+	c.Balances, c.packed = nil, nil
 	return &c
 }
 

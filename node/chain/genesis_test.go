@@ -27,6 +27,25 @@ func TestGenesisFile(t *testing.T) {
 	}
 }
 
+func TestPackedGenesisDescribesTheSameChain(t *testing.T) {
+	g, errPlain := ParseGenesis([]byte(genesisText()))
+	packed, errPacked := ParsePackedGenesis([]byte(genesisText()))
+	if err := errors.Join(errPlain, errPacked); err != nil {
+		t.Fatal(err)
+	}
+	want, errPlain := json.Marshal(g)
+	got, errPacked := json.Marshal(packed)
+	if err := errors.Join(errPlain, errPacked); err != nil || string(got) != string(want) {
+		t.Errorf("the packed genesis is written as %s, %v, want %s", got, err, want)
+	}
+	copied := g.Packed()
+	clear(g.Balances[newWallet(0).pub])
+	clear(packed.Unpacked().Balances[newWallet(0).pub])
+	if !reflect.DeepEqual(copied, packed) || packed.Validate() != nil {
+		t.Errorf("a change to one copy has affected another: %+v, %+v", copied, packed)
+	}
+}
+
 func genesisText() string {
 	a, b := newWallet(0).pub, newWallet(1).pub
 	return fmt.Sprintf(`{"chain_id":"c1","chain_version":"1","created":"2026-01-02T03:04:05Z",

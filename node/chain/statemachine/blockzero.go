@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -145,9 +144,10 @@ func (e *Executor) executeGenesis(store merkle.NodeStore, opts ...merkle.Option)
 		return nil, nil, fmt.Errorf("genesis state: %w", err)
 	}
 	if err := recoverPanic(o, func() error {
-		own := internals.CloneGenesis(e.genesis)
+		own := g.Packed()
 		var err error
 		if app.Genesis != nil {
+			own = g.Unpacked()
 			ctx := callContext{overlay: o, app: app.Name, timeMs: timeMs}
 			err = app.Genesis(ctx.public(), own)
 		}
@@ -210,21 +210,19 @@ func (e *Executor) hashGenesisSource() [32]byte {
 			}
 		})
 	}
-	for _, k := range slices.SortedFunc(maps.Keys(e.genesis.Balances), chain.PublicKey.Compare) {
-		a := genesisAccount(e.genesis, k)
+	forEachAccount(e.genesis, func(k *chain.PublicKey, value []byte) {
 		put(k[:])
-		put(a.encode())
-	}
+		put(value)
+	})
 	return [32]byte(h.Sum(nil))
 }
 
 // genesisChanges converts the contents of a genesis file into state entries.
 func genesisChanges(g *chain.Genesis) []merkle.Change {
-	changes := make([]merkle.Change, 0, len(g.Balances)+16)
+	changes := make([]merkle.Change, 0, len(internals.Accounts(g))+16)
 	put := func(key, value []byte) { changes = append(changes, merkle.Change{Key: key, Value: value}) }
 	forEachParam(g, put)
-	supply, fits := internals.SumBalances(g)
-	invariant(fits, "genesis was not validated")
+	supply := internals.Supply(g)
 	for _, m := range g.Modules {
 		for _, asset := range m.Genesis(g, put) {
 			supply[asset] = chain.Amount{}
@@ -233,10 +231,7 @@ func genesisChanges(g *chain.Genesis) []merkle.Change {
 	for _, asset := range slices.Sorted(maps.Keys(supply)) {
 		put([]byte(supplyPrefix+asset), supply[asset].AppendShort(nil))
 	}
-	for _, k := range slices.SortedFunc(maps.Keys(g.Balances), chain.PublicKey.Compare) {
-		a := genesisAccount(g, k)
-		put(AccountKey(k), a.encode())
-	}
+	forEachAccount(g, func(k *chain.PublicKey, value []byte) { put(AccountKey(*k), bytes.Clone(value)) })
 	return changes
 }
 
@@ -270,13 +265,18 @@ func isOptionalParam(key string) bool {
 	return false
 }
 
-// genesisAccount returns the initial value of an account.
-func genesisAccount(g *chain.Genesis, k chain.PublicKey) (a account) {
-	byAsset := g.Balances[k]
-	a.holdings = make([]holding, 0, len(byAsset))
-	for asset, amount := range byAsset {
-		a.holdings = append(a.holdings, holding{asset, amount})
+// forEachAccount calls put with the initial value of each account, in the order of their keys. The arguments are valid
+// only during the call.
+func forEachAccount(g *chain.Genesis, put func(k *chain.PublicKey, value []byte)) {
+	var a account
+	var value []byte
+	accounts := internals.Accounts(g)
+	for i := range accounts {
+		a.holdings = a.holdings[:0]
+		for _, h := range accounts[i].Holdings {
+			a.holdings = append(a.holdings, holding{h.Asset, h.Amount})
+		}
+		value = a.append(value[:0])
+		put(&accounts[i].Key, value)
 	}
-	slices.SortFunc(a.holdings, func(x, y holding) int { return strings.Compare(x.asset, y.asset) })
-	return a
 }

@@ -44,10 +44,10 @@ type Executor struct {
 // New returns an executor for the chain defined by g, with one App for each code version. It makes a copy of g. It
 // returns [chain.ErrBadGenesis] or [ErrBadApp] if its arguments are invalid.
 func New(g *chain.Genesis, apps ...chain.App) (*Executor, error) {
+	g = g.Packed()
 	if err := g.Validate(); err != nil {
 		return nil, err
 	}
-	g = internals.CloneGenesis(g)
 	modules, err := rulesOf(g.Modules)
 	if err != nil {
 		return nil, err

@@ -146,7 +146,7 @@ func TestSourcesOfBlockZero(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	recorded := internals.CloneGenesis(handWritten)
+	recorded := handWritten.Unpacked()
 	if err := RecordBlockZero(recorded, chain.Ledger()); err != nil {
 		t.Fatal(err)
 	}
@@ -157,7 +157,7 @@ func TestSourcesOfBlockZero(t *testing.T) {
 	if recorded, err = chain.ParseGenesis(file); err != nil {
 		t.Fatal(err)
 	}
-	edited := internals.CloneGenesis(recorded)
+	edited := recorded.Unpacked()
 	edited.TxAccesses = 1000
 	dir, later := fakeDataDir{source: first.GenesisSource(), zero: zero}, renamed("later")
 

@@ -207,7 +207,7 @@ func checkAgainst(t *testing.T, g *chain.Genesis, ws []wallet, s *State, model *
 			sums[asset] = sum
 		}
 	}
-	supply, _ := internals.SumBalances(g)
+	supply := internals.Supply(g)
 	if !reflect.DeepEqual(sums, supply) {
 		t.Fatalf("sums %v, issued %v", sums, supply)
 	}

@@ -247,7 +247,7 @@ func TestUnsafeKeysAreRefused(t *testing.T) {
 				g.Approvers = chain.SignerSet{Quorum: 1, PublicKeys: []chain.PublicKey{k}}
 			},
 		} {
-			bad := internals.CloneGenesis(g)
+			bad := g.Unpacked()
 			change(bad)
 			if err := bad.Validate(); !errors.Is(err, chain.ErrBadGenesis) || !strings.Contains(err.Error(), name) {
 				t.Errorf("%s in a genesis as %s: %v", k, name, err)

@@ -56,9 +56,11 @@ type Reloader struct {
 
 // New returns a Reloader for a node that was started with files, loaded from the config file at path.
 func New(b *operator.Binary, path string, files *config.Node, log Log) *Reloader {
+	binary := *b
+	binary.Program = b.ReusingGenesis(files)
 	return &Reloader{
-		binary: b, file: path, log: log, values: files.Config.Values(), files: *files, pending: newRestartTracker(),
-		election: files.Config.Election,
+		binary: &binary, file: path, log: log, values: files.Config.Values(), files: *files,
+		pending: newRestartTracker(), election: files.Config.Election,
 	}
 }
 

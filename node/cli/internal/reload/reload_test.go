@@ -31,7 +31,7 @@ func TestEveryLoadedFileIsCompared(t *testing.T) {
 	old := config.Node{Config: &config.Config{Index: config.Index{Database: "file:database"}}}
 	known := old.Config.Values()
 	for field := range reflect.TypeFor[config.Node]().Fields() {
-		if slices.Contains(comparedElsewhere, field.Name) {
+		if !field.IsExported() || slices.Contains(comparedElsewhere, field.Name) {
 			continue
 		}
 		next := old

@@ -125,10 +125,8 @@ func validateBridges(g *chain.Genesis, bridges []Config, report func(format stri
 		report("%s", p)
 	}
 	taken := map[string]string{}
-	for _, byAsset := range g.Balances {
-		for asset := range byAsset {
-			taken[asset] = "already exists in balances"
-		}
+	for asset := range g.Assets() {
+		taken[asset] = "already exists in balances"
 	}
 	taken[chain.NativeAsset] = "cannot be a bridged asset"
 	for i := range bridges {
