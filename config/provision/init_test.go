@@ -295,3 +295,14 @@ func TestExamples(t *testing.T) {
 		}
 	}
 }
+
+func TestOversizedGenesisIsNotWritten(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	path := filepath.Join(t.TempDir(), config.GenesisName)
+	err := writeGenesis(path, &chain.Genesis{ChainID: strings.Repeat("x", config.MaxGenesisBytes)})
+	if _, errStat := os.Stat(path); err == nil || errStat == nil {
+		t.Errorf("got %v, want an error and no file", err)
+	}
+}

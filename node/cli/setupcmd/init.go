@@ -19,7 +19,7 @@ import (
 func newInitCmd(p *cmdutil.Program) *cobra.Command {
 	var (
 		opts                 provision.InitOptions
-		fund                 []string
+		fund                 fundFlags
 		app                  string
 		listeners, approvers string
 		asJSON               bool
@@ -54,10 +54,11 @@ func newInitCmd(p *cmdutil.Program) *cobra.Command {
 				opts.Nodes = len(opts.Hosts)
 			}
 			opts.ChainVersion = p.Apps[0].Version
-			var err error
-			if opts.Fund, err = parseFund(fund); err != nil {
+			balances, summary, err := fund.read()
+			if err != nil {
 				return err
 			}
+			opts.Fund = balances
 			if opts.Listeners, err = parseQuorum("--listeners", listeners); err != nil {
 				return err
 			}
@@ -84,7 +85,7 @@ func newInitCmd(p *cmdutil.Program) *cobra.Command {
 			}
 			err = output.Result(cmd, asJSON, res, "wrote %s for chain %s\n", filepath.Join(res.Dir, "genesis.json"),
 				res.ChainID)
-			output.Remark(cmd, "%s", formatStartSteps(p.Program, opts, res))
+			output.Remark(cmd, "%s%s", summary, formatStartSteps(p.Program, opts, res))
 			return err
 		},
 	}
@@ -96,8 +97,7 @@ func newInitCmd(p *cmdutil.Program) *cobra.Command {
 	f.BoolVar(&opts.Insecure, "insecure", false,
 		"with --hosts: use neither tokens nor TLS, so that anyone on the network can read and submit")
 	f.IntVar(&opts.BasePort, "base-port", 7000, "first port")
-	f.StringArrayVar(&fund, "fund", nil,
-		"PUBKEYHEX=AMOUNT[:ASSET]: initial balance of an account, by default of the asset native; may be repeated")
+	fund.add(cmd)
 	cmdutil.AddAppFlag(cmd, &app)
 	f.BoolVar(&opts.Systemd, "systemd", false,
 		"with --hosts: lay out each nodeI for the packaged systemd unit, to be copied to /etc/baton on its host")
@@ -112,33 +112,6 @@ func newInitCmd(p *cmdutil.Program) *cobra.Command {
 		"number of indexers, which store the transaction history in an SQL database")
 	cmdutil.AddJSONFlag(cmd, &asJSON)
 	return cmd
-}
-
-// parseFund parses the --fund values into initial balances, keyed by account and then by asset.
-func parseFund(list []string) (map[string]map[string]string, error) {
-	fund := map[string]map[string]string{}
-	for _, text := range list {
-		key, amount, ok := strings.Cut(text, "=")
-		if !ok {
-			return nil, fmt.Errorf("--fund is %q: want PUBKEYHEX=AMOUNT[:ASSET]", text)
-		}
-		amount, asset, ok := strings.Cut(amount, ":")
-		if !ok {
-			asset = chain.NativeAsset
-		}
-		key = strings.ToLower(key)
-		if account, err := chain.ParseAccount(key); err == nil && strings.HasPrefix(key, "0x") {
-			key = account.String()
-		}
-		if _, twice := fund[key][asset]; twice {
-			return nil, fmt.Errorf("--fund lists %s twice for the asset %s: use the sum of the amounts", key, asset)
-		}
-		if fund[key] == nil {
-			fund[key] = map[string]string{}
-		}
-		fund[key][asset] = amount
-	}
-	return fund, nil
 }
 
 func parseQuorum(flag, text string) (provision.KofN, error) {
