@@ -1,6 +1,7 @@
 package datacmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,8 +40,9 @@ func newBackupCmd(p *cmdutil.Program) *cobra.Command {
 			"saved before a recovery.\n\n" +
 			"baton-backup.timer runs `backup --scheduled` on every node every minute. One node then saves the\n" +
 			"new blocks, even while it exports a state. A state is saved about every five minutes, and after a\n" +
-			"processor key rotation, an upgrade or a restart. Large states are saved less often, so that backups\n" +
-			"use at most a tenth of a CPU core. A run fails if it makes no progress for 30 minutes.",
+			"processor key rotation, an upgrade or a restart. An idle chain saves its state only hourly. Large\n" +
+			"states are saved less often, so that backups use at most a tenth of a CPU core. A run fails if it\n" +
+			"makes no progress for 30 minutes.",
 		Example: "  baton backup",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := node.Prepare(&job); err != nil {
@@ -86,9 +88,10 @@ func formatBackup(to string, res *backup.Result) string {
 type BackupNode struct {
 	cmdutil.AdminFlags
 	config *config.Config
+	source block.Hash // of the node's genesis file; set by the first BackupStatus
 }
 
-// Prepare loads the node's config and fills in the job's store, recipient, retention and chain.
+// Prepare loads the node's config and fills in the job's store, recipient and retention.
 func (n *BackupNode) Prepare(job *backup.Job) (err error) {
 	p := n.Program
 	if n.config, err = p.Load(n.ConfigFile); err != nil {
@@ -98,16 +101,9 @@ func (n *BackupNode) Prepare(job *backup.Job) (err error) {
 	if section.To == "" || section.Recipient == "" {
 		return fmt.Errorf("%s must set both backup.to and backup.recipient: see operating/backup.md", n.ConfigFile)
 	}
-	g, err := p.LoadGenesis(n.config.Paths().Genesis)
-	if err != nil {
-		return err
-	}
 	job.Node = n
 	job.KeepDays = section.KeepDays
 	if job.Recipient, err = age.ParseX25519Recipient(section.Recipient); err != nil {
-		return err
-	}
-	if job.Source, err = p.GenesisFileHash(g); err != nil {
 		return err
 	}
 	job.Store, err = p.OpenStore(section.To, n.config)
@@ -116,8 +112,27 @@ func (n *BackupNode) Prepare(job *backup.Job) (err error) {
 
 // BackupStatus implements [backup.Node].
 func (n *BackupNode) BackupStatus(ctx context.Context) (s adminapi.BackupStatus, err error) {
-	err = n.Call(ctx, http.MethodGet, "/backup", nil, &s)
+	if err = n.Call(ctx, http.MethodGet, "/backup", nil, &s); err != nil {
+		return s, err
+	}
+	if n.source.IsZero() && n.config != nil {
+		n.source, err = n.genesisSource(s.Source)
+	}
+	s.Source = cmp.Or(s.Source, n.source)
 	return s, err
+}
+
+// genesisSource returns the hash that the node has reported. A node of the previous release reports none, and keeps
+// running for a while after the binary has been replaced, so its genesis file has to be parsed.
+func (n *BackupNode) genesisSource(reported block.Hash) (block.Hash, error) {
+	if !reported.IsZero() {
+		return reported, nil
+	}
+	g, err := n.Program.LoadGenesis(n.config.Paths().Genesis)
+	if err != nil {
+		return block.Hash{}, err
+	}
+	return n.Program.GenesisFileHash(g)
 }
 
 // RecordBackup implements [backup.Node].
@@ -149,6 +164,10 @@ func (n *BackupNode) Manifest(ctx context.Context) (*backup.Manifest, error) {
 	files, cfg, err := OpenRecovery(n.Program, n.ConfigFile)
 	if err != nil {
 		return nil, err
+	}
+	if cfg.Executor.GenesisSource() != n.source { // a restore would refuse the state
+		return nil, fmt.Errorf("%s has changed since the node started: copy the file from another node",
+			files.Config.Paths().Genesis)
 	}
 	origin, errOrigin := recovery.FetchOrigin(ctx, cfg)
 	bundle, errBundle := provision.NewBundle(files)

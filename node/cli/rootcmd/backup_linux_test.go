@@ -160,6 +160,27 @@ func TestBackupIsKilledAtEachFile(t *testing.T) {
 	clitest.MustContain(t, s.mustSucceed(s.verify()...), "the state of block 6, and the blocks from 1 on")
 }
 
+// The timer must not parse the genesis file, which may be large, and a state must not be saved with another chain's.
+func TestBackupWithAChangedGenesisFile(t *testing.T) {
+	s := newSite(t, 1)
+	s.start()
+	s.pay()
+	prefix := s.backUp(0).Prefix
+	path := filepath.Join(s.dir, "genesis.json")
+	original, err := os.ReadFile(path)
+	s.must(err)
+
+	s.must(os.WriteFile(path, nil, 0o600))
+	s.pay()
+	if res := s.backUp(0, "--scheduled"); res.Blocks != 1 || res.Prefix != prefix {
+		t.Errorf("got %+v, want one more block in %s", res, prefix)
+	}
+
+	s.must(os.WriteFile(path, bytes.Replace(original, []byte(`"native"`), []byte(`"gold"`), 1), 0o600))
+	clitest.MustContain(t, s.fails(s.on(0, "backup")...), "genesis.json has changed")
+	clitest.MustContain(t, s.mustSucceed(s.verify()...), "the state of block 2", "saved state of block 1")
+}
+
 // failingSegments is a backup store that accepts states but fails to write block segments.
 type failingSegments struct{ backup.Store }
 

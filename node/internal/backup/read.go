@@ -19,6 +19,7 @@ func unreadableError(err error) error { return fmt.Errorf("%w: %w", ErrUnreadabl
 // read as corruption, so this is how we tell a failing store from a corrupt file.
 type storedFile struct {
 	io.ReadCloser
+	ahead   []byte                // read from the store, but not yet by the caller
 	failure atomic.Pointer[error] // a decoder may read ahead in another goroutine
 }
 
@@ -31,7 +32,20 @@ func openFile(ctx context.Context, store Store, name string) (*storedFile, error
 	return &storedFile{ReadCloser: r}, nil
 }
 
+// buffer reads the first limit bytes of the file into memory. If that fails, Read returns the error after those bytes.
+func (f *storedFile) buffer(limit int64) {
+	f.ahead, _ = io.ReadAll(io.LimitReader(f, limit))
+}
+
 func (f *storedFile) Read(p []byte) (int, error) {
+	if len(f.ahead) > 0 {
+		n := copy(p, f.ahead)
+		f.ahead = f.ahead[n:]
+		return n, nil
+	}
+	if failure := f.failure.Load(); failure != nil {
+		return 0, *failure
+	}
 	n, err := f.ReadCloser.Read(p)
 	if err != nil && err != io.EOF { // only a bare io.EOF marks the end of the file
 		f.failure.CompareAndSwap(nil, &err)
@@ -47,7 +61,7 @@ func (f *storedFile) wrapError(err error) error {
 	return err
 }
 
-// concurrentReads is the maximum number of concurrent requests that a survey sends to the store.
+// concurrentReads is the maximum number of concurrent reads from the store, and of concurrent listings.
 const concurrentReads = 32
 
 // readConcurrently calls read(i) concurrently for each i in [0, n), and returns the results and errors indexed by i.

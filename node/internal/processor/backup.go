@@ -34,6 +34,7 @@ func (n *Node) BackupStatus(context.Context) (adminapi.BackupStatus, error) {
 		Joined: n.store.SyncedTerm() > 0, Ready: n.Ready() == nil && offset.Abs() < maxBackupClockOffset,
 		Blocks: block.HeightRange{From: base, To: signed}, Rotations: n.Signers().Rotations, Record: n.backups.Record(),
 		VersionFrom: versions[len(versions)-1].From, Lineage: n.agent.Lineage(),
+		Source:    n.fullNode.Executor.GenesisSource(),
 		StartedAt: time.Now().Add(-time.Since(n.start)).UnixMilli(), // the clock may have been set since the start
 	}
 	for _, m := range n.Cluster().Members {

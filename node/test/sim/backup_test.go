@@ -141,7 +141,7 @@ func TestBackupsDuringAnExport(t *testing.T) {
 		d.submitMarkers(5)
 		store := heldStates{d.store, make(chan struct{})}
 		job := backup.Job{
-			Node: streamingNode{backedUpNode{a.node(), a.run}}, Store: store, Source: d.store.key.Source,
+			Node: streamingNode{backedUpNode{a.node(), a.run}}, Store: store,
 			Recipient: d.store.key.Identity.Recipient(), BlockInterval: backupInterval,
 		}
 		done := make(chan error, 1)

@@ -43,6 +43,8 @@ type BackupStatus struct {
 	// Cluster is the id of the node's cluster, and Genesis the hash of its block 0.
 	Cluster block.Hash `json:"cluster"`
 	Genesis block.Hash `json:"genesis"`
+	// Source is the hash of the contents of the genesis file with which the node has started.
+	Source block.Hash `json:"source,omitzero"`
 	// Lineage is set if a recovery has formed the cluster, once the node has learned of it.
 	Lineage *Lineage `json:"lineage,omitempty"`
 	// Joined is true once the node has followed a leader of that cluster. Before then, the node may hold imported
