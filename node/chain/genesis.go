@@ -158,7 +158,9 @@ func ParseGenesis(data []byte, modules ...Module) (*Genesis, error) {
 
 // ParsePackedGenesis is like [ParseGenesis], but the result is [Genesis.Packed].
 func ParsePackedGenesis(data []byte, modules ...Module) (*Genesis, error) {
-	v, err := jsonscan.Scan(data, jsonscan.Limits{Depth: 1 + appdef.MaxPayloadDepth, Values: 1 << 24})
+	balances := newBalanceReader(len(data))
+	limits := jsonscan.Limits{Depth: 1 + appdef.MaxPayloadDepth, Values: 1 << 24}
+	v, err := jsonscan.ScanStreaming(data, limits, "balances", balances.add)
 	if syntax, ok := errors.AsType[*jsonscan.SyntaxError](err); ok {
 		line := 1 + bytes.Count(data[:min(syntax.Offset, len(data))], []byte("\n"))
 		return nil, fmt.Errorf("%w: line %d: %w: %s", ErrBadGenesis, line, jsonscan.ErrSyntax, syntax.Problem)
@@ -175,7 +177,7 @@ func ParsePackedGenesis(data []byte, modules ...Module) (*Genesis, error) {
 	processor := f.Object("processor")
 	listeners := f.Object("listeners")
 	approvers := f.Object("approvers")
-	balances, _ := f.take("balances", jsonscan.KindObject)
+	f.take("balances", jsonscan.KindObject)
 	if f.Has("tx_accesses") {
 		g.TxAccesses = f.Uint64("tx_accesses")
 	}
@@ -218,7 +220,7 @@ func ParsePackedGenesis(data []byte, modules ...Module) (*Genesis, error) {
 	if g.Created, err = time.Parse(time.RFC3339Nano, created); err != nil {
 		return nil, fmt.Errorf("%w: created: %w", ErrBadGenesis, err)
 	}
-	if g.packed, err = readBalances(balances); err != nil {
+	if g.packed, err = balances.finish(); err != nil {
 		return nil, fmt.Errorf("%w: balances: %w", ErrBadGenesis, err)
 	}
 	if err := g.Validate(); err != nil {

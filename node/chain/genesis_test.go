@@ -46,6 +46,14 @@ func TestPackedGenesisDescribesTheSameChain(t *testing.T) {
 	}
 }
 
+func TestAppSectionMayHaveItsOwnBalances(t *testing.T) {
+	const app = `{"balances":{"x":{"y":1}}}`
+	g, err := ParseGenesis([]byte(strings.TrimSuffix(genesisText(), "}") + `,"app":` + app + "}"))
+	if err != nil || string(g.App) != app || len(g.Balances) != 2 {
+		t.Errorf("got %+v, %v, want the app section and two accounts", g, err)
+	}
+}
+
 func genesisText() string {
 	a, b := newWallet(0).pub, newWallet(1).pub
 	return fmt.Sprintf(`{"chain_id":"c1","chain_version":"1","created":"2026-01-02T03:04:05Z",
@@ -86,6 +94,9 @@ func TestParseGenesisErrors(t *testing.T) {
 		{"listener no text", `["` + a + `"`, `[5`, "public_keys[0]"},
 		{"account name", `"` + a + `":{`, `"` + a[1:] + `":{`, "balances"},
 		{"account twice", `"` + b + `":{`, `"` + strings.ToUpper(a) + `":{`, "twice"},
+		{"account repeated", `"` + b + `":{`, `"` + a + `":{`, "twice"},
+		{"balances twice", `"balances":`, `"balances":{},"balances":`, "repeated"},
+		{"asset twice", `"gold"`, `"native"`, "repeated"},
 		{"balance is a number", `"5"`, `5`, "native"},
 		{"balance negative", `"5"`, `"-5"`, "native"},
 		{"balance zero", `"5"`, `"0"`, "zero"},

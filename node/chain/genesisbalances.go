@@ -54,36 +54,59 @@ func newPackedBalances(accounts []openingAccount) *packedBalances {
 	return b
 }
 
-// readBalances reads the "balances" section of a genesis file.
-func readBalances(v jsonscan.Value) (*packedBalances, error) {
-	accounts := make([]openingAccount, len(v.List))
-	assets := map[string]string{} // lets all holdings of an asset share its name
-	for i, field := range v.List {
-		k, err := parsePublicKey(field.Name)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", codec.Quote(field.Name), err)
-		}
-		if field.Value.Kind != jsonscan.KindObject {
-			return nil, fmt.Errorf("%s is %s, expected an object", k, field.Value.Kind)
-		}
-		accounts[i] = openingAccount{k, make([]openingHolding, len(field.Value.List))}
-		for j, held := range field.Value.List {
-			amount, err := ParseAmount(string(held.Value.Text))
-			if err != nil || held.Value.Kind != jsonscan.KindString {
-				return nil, fmt.Errorf("%s: the amount of %s must be a string containing a plain decimal integer "+
-					"below 2^256", k, codec.Quote(held.Name))
-			}
-			asset, known := assets[string(held.Name)]
-			if !known {
-				asset = string(held.Name)
-				assets[asset] = asset
-			}
-			accounts[i].Holdings[j] = openingHolding{asset, amount}
-		}
+// minAccountBytes is the least space that an account takes in a genesis file.
+const minAccountBytes = len(`"":{"a":"1"},`) + 2*len(PublicKey{})
+
+// balanceReader collects the "balances" section of a genesis file, one account at a time.
+type balanceReader struct {
+	accounts []openingAccount
+	assets   map[string]string // lets all holdings of an asset share its name
+	err      error             // of the first account that could not be read
+}
+
+func newBalanceReader(fileBytes int) *balanceReader {
+	return &balanceReader{accounts: make([]openingAccount, 0, fileBytes/minAccountBytes), assets: map[string]string{}}
+}
+
+func (r *balanceReader) add(account jsonscan.Field) {
+	if r.err == nil {
+		r.err = r.readAccount(account.Name, account.Value)
 	}
-	b := newPackedBalances(accounts)
+}
+
+func (r *balanceReader) readAccount(name []byte, v jsonscan.Value) error {
+	k, err := parsePublicKey(name)
+	if err != nil {
+		return fmt.Errorf("%s: %w", codec.Quote(name), err)
+	}
+	if v.Kind != jsonscan.KindObject {
+		return fmt.Errorf("%s is %s, expected an object", k, v.Kind)
+	}
+	holdings := make([]openingHolding, len(v.List))
+	for i, held := range v.List {
+		amount, err := ParseAmount(string(held.Value.Text))
+		if err != nil || held.Value.Kind != jsonscan.KindString {
+			return fmt.Errorf("%s: the amount of %s must be a string containing a plain decimal integer below 2^256",
+				k, codec.Quote(held.Name))
+		}
+		asset, known := r.assets[string(held.Name)]
+		if !known {
+			asset = string(held.Name)
+			r.assets[asset] = asset
+		}
+		holdings[i] = openingHolding{asset, amount}
+	}
+	r.accounts = append(r.accounts, openingAccount{k, holdings})
+	return nil
+}
+
+func (r *balanceReader) finish() (*packedBalances, error) {
+	if r.err != nil {
+		return nil, r.err
+	}
+	b := newPackedBalances(r.accounts)
 	for i := 1; i < len(b.accounts); i++ {
-		if k := b.accounts[i].Key; k == b.accounts[i-1].Key { // the scanner does not know that hex ignores case
+		if k := b.accounts[i].Key; k == b.accounts[i-1].Key {
 			return nil, fmt.Errorf("%s appears twice", k)
 		}
 	}

@@ -132,6 +132,10 @@ type scanner struct {
 	limits  Limits
 	values  int // values seen so far
 	padding int // redundant bytes seen so far, see [ScanWithPadding]
+
+	streamed  string      // see [ScanStreaming]
+	each      func(Field) // nil unless the scan streams an object
+	streaming bool        // the scanner is inside the streamed object
 }
 
 // Scan parses one JSON document. The result shares memory with in, which must not be modified.
@@ -144,10 +148,23 @@ func Scan(in []byte, l Limits) (Value, error) {
 // strings, plus [escapeExcess] bytes for each \u escape of an ASCII letter or digit, which no JSON encoder would
 // produce.
 func ScanWithPadding(in []byte, l Limits) (Value, int, error) {
-	if !utf8.Valid(in) {
+	s := scanner{in: in, limits: l}
+	return s.scan()
+}
+
+// ScanStreaming is like [Scan], for a document that consists mostly of one object, the top-level field with the given
+// name. It passes that object's fields to each, and leaves the object empty in the result. The caller must check those
+// fields for duplicates.
+func ScanStreaming(in []byte, l Limits, name string, each func(Field)) (Value, error) {
+	s := scanner{in: in, limits: l, streamed: name, each: each}
+	v, _, err := s.scan()
+	return v, err
+}
+
+func (s *scanner) scan() (Value, int, error) {
+	if !utf8.Valid(s.in) {
 		return Value{}, 0, fmt.Errorf("%w: not UTF-8", ErrSyntax)
 	}
-	s := scanner{in: in, limits: l}
 	v, err := s.parseValue(0)
 	if err != nil {
 		return Value{}, 0, err
@@ -252,11 +269,18 @@ func (s *scanner) parseObject(depth int) (Value, error) {
 			return Value{}, s.errorf("expected ':'")
 		}
 		s.pos++
+		if s.each != nil && depth == 1 {
+			s.streaming = string(name) == s.streamed
+		}
 		v, err := s.parseValue(depth)
 		if err != nil {
 			return Value{}, err
 		}
-		list = append(list, Field{Name: name, Value: v})
+		if s.streaming && depth == 2 {
+			s.each(Field{Name: name, Value: v})
+		} else {
+			list = append(list, Field{Name: name, Value: v})
+		}
 		done, err := s.consumeSeparator('}')
 		if err != nil {
 			return Value{}, err
