@@ -383,18 +383,17 @@ func (v *verifier) checkState(c Checkpoint) error {
 		v.rep.addProblem(corrupt("verify state", c.Height,
 			"the checkpoint has state root %s, but its block has state root %s", c.Root, b.Header.StateRoot))
 	}
-	m, err := merkle.Load(dbNodes{v.db}, c.Root, c.RootNode)
+	nodes := &seenNodes{dbNodes: dbNodes{v.db}, seen: idSet{}}
+	m, err := merkle.Load(nodes, c.Root, c.RootNode, merkle.WithCacheBytes(0))
 	if err == nil {
 		err = m.Range(nil, nil, func(_, _ []byte) bool { v.rep.StateEntries++; return true })
 	}
-	seen := idSet{}
-	if err == nil {
-		v.rep.StateNodes, err = v.walk(c, seen)
-	}
 	if err != nil {
 		v.rep.addProblem(&CorruptionError{Op: "verify state", Height: c.Height, Err: err})
+		nodes = &seenNodes{seen: idSet{}} // an older state may share the corrupt node
 	}
-	if !v.checkOlderStates(c, seen) {
+	v.rep.StateNodes = nodes.count
+	if !v.checkOlderStates(c, nodes.seen) {
 		return nil // without the checkpoints the retired nodes cannot be checked
 	}
 	return v.checkRetiredNodes(c)
@@ -418,23 +417,32 @@ func (v *verifier) checkOlderStates(c Checkpoint, seen idSet) bool {
 			v.rep.addProblem(corrupt("verify state", old.Height,
 				"the checkpoint has state root %s, but its block has state root %s", old.Root, b.Header.StateRoot))
 		}
-		if _, err := v.walk(old, seen); err != nil {
+		if err := v.walk(old, seen); err != nil {
 			v.rep.addProblem(&CorruptionError{Op: "verify older state", Height: old.Height, Err: err})
 		}
 	}
 	return true
 }
 
-// walk verifies and counts the nodes of checkpoint c that are not yet in seen, and adds them to seen.
-func (v *verifier) walk(c Checkpoint, seen idSet) (n uint64, err error) {
-	err = merkle.Walk(dbNodes{v.db}, c.Root, c.RootNode, func(id merkle.NodeID, _ merkle.Hash) (bool, error) {
-		if !seen.add(id) {
-			return false, nil
-		}
-		n++
-		return true, nil
+// walk verifies the nodes of checkpoint c that are not yet in seen, and adds them to seen.
+func (v *verifier) walk(c Checkpoint, seen idSet) error {
+	return merkle.Walk(dbNodes{v.db}, c.Root, c.RootNode, func(id merkle.NodeID, _ merkle.Hash) (bool, error) {
+		return seen.add(id), nil
 	})
-	return n, err
+}
+
+// seenNodes records and counts the distinct state nodes that are read through it.
+type seenNodes struct {
+	dbNodes
+	seen  idSet
+	count uint64
+}
+
+func (n *seenNodes) Node(id merkle.NodeID) ([]byte, error) {
+	if n.seen.add(id) {
+		n.count++
+	}
+	return n.dbNodes.Node(id)
 }
 
 // idSet is a set of node ids, stored as a paged bitmap because most ids are close together.
