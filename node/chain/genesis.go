@@ -40,8 +40,8 @@ type Genesis struct {
 	// Listeners and Approvers are the external signers who authorize bridge operations and confirm upgrades.
 	Listeners SignerSet `json:"listeners"`
 	Approvers SignerSet `json:"approvers"`
-	// Balances holds the initial balances by account and asset. Every amount must be positive. It is nil in
-	// the result of [Genesis.Packed].
+	// Balances holds the initial balances by account and asset. Every amount must be positive. It is filled in
+	// for [App.Genesis] and by [ParseGenesis], but is nil in the result of [Genesis.Packed].
 	Balances map[PublicKey]map[string]Amount `json:"balances"`
 	// TxAccesses is the maximum number of state accesses per transaction. It stops infinite loops, and limits how much
 	// a transaction can store. One access is counted for each [Context] call that reads or writes, for each entry that

@@ -27,7 +27,7 @@ var free = regexp.MustCompile(`^(` + strings.Join([]string{
 	// Members that only baton itself uses.
 	`node/api\.(Error\.(Body|BatchBody|RetrySeconds)|Receipt\.AppendJSON|BlockEvents\.Stored|Block\.Raw)`,
 	`node/apptest\.Cluster\.Machine`,
-	`node/chain\.(Amount\.AppendShort|SignerSet\.(Keys|Problem|Sorted))`,
+	`node/chain\.(Amount\.AppendShort|Genesis\.(Assets|Packed|Unpacked)|SignerSet\.(Keys|Problem|Sorted))`,
 	`blockstore/block\.(\w+\.(Encode|Sign|(Append|Decode)Signatures)|Signers\.(Accept|Append|CheckGrant|Merge))`,
 	`blockstore/block\.Header\.CheckEvents`,
 }, "|") + `)$`)
