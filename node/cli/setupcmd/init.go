@@ -40,8 +40,9 @@ func newInitCmd(p *cmdutil.Program) *cobra.Command {
 			"client.token, monitor.token and replica.token. Keep DIR/ca.key for `baton key cert`.\n\n" +
 			"A chain that starts without a bridge can never have a bridge or wallet accounts. If you may need\n" +
 			"them, follow bridge/README.md before you start the nodes.",
-		Example: "  baton init --nodes 3 --out cluster --fund $(baton key new --out me.json)=1000000",
-		Args:    cobra.NoArgs,
+		Example: "  baton init --nodes 3 --out cluster --fund $(baton key new --out me.json)=1000000\n" +
+			"  baton init --nodes 3 --out cluster --fund-file balances.csv --fund-decimals 2",
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := errors.Join(p.RequireModule("--indexers", "index", opts.Indexers > 0),
 				p.RequireModule("--submitters", "bridge", opts.Submitters > 0)); err != nil {

@@ -74,6 +74,16 @@ func summarize(path string, file *fundfile.File) string {
 	if len(file.IgnoredColumns) > 0 {
 		fmt.Fprintf(&b, "  ignored columns: %q\n", file.IgnoredColumns)
 	}
+	warn := func(lines []int, problem string) {
+		if len(lines) > 0 {
+			fmt.Fprintf(&b, "warning: %s, starting with line %d, %s\n",
+				output.Count(len(lines), "balance", "balances"), lines[0], problem)
+		}
+	}
+	warn(file.Ownerless, "can never be spent, because the account is not an Ed25519 public key: check the file "+
+		"before you start the chain")
+	warn(file.Wallets, "can be spent only on a chain with a bridge, because the account is an Ethereum wallet: see "+
+		"bridge/README.md before you start the chain")
 	return b.String()
 }
 

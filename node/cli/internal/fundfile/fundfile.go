@@ -27,6 +27,9 @@ type File struct {
 	Skipped int
 	// IgnoredColumns lists the headings of the columns that were not read.
 	IgnoredColumns []string
+	// Ownerless lists the lines whose account fails [chain.PublicKey.CheckOwner]. They are not errors, because a module
+	// account has no owner either. Wallets lists the lines whose account is an Ethereum wallet.
+	Ownerless, Wallets []int
 
 	lines map[holding]int // where each holding is listed
 }
@@ -104,6 +107,11 @@ func (f *File) add(r row, format NumberFormat) error {
 		return fmt.Errorf("the total of %s reaches 2^256", r.asset)
 	}
 	f.Balances = append(f.Balances, Balance{account, r.asset, amount, r.line})
+	if _, wallet := account.EVMAddress(); wallet {
+		f.Wallets = append(f.Wallets, r.line)
+	} else if account.CheckOwner() != nil {
+		f.Ownerless = append(f.Ownerless, r.line)
+	}
 	return nil
 }
 

@@ -1,7 +1,9 @@
 package fundfile
 
 import (
+	"crypto/ed25519"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -51,6 +53,15 @@ func TestSummary(t *testing.T) {
 	}
 	if want, _ := chain.ParseAccount(wallet); f.Balances[1].Account != want {
 		t.Errorf("the wallet's account is %s, want %s", f.Balances[1].Account, want)
+	}
+}
+
+func TestAccountsThatMayNotBeSpendable(t *testing.T) {
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)).Public()
+	offCurve, wallet := "02"+strings.Repeat("0", 62), "0x"+strings.Repeat("a", 40)
+	f, err := Parse(fmt.Sprintf("%x,1\n%s,2\n%s,3\n", key, offCurve, wallet), NumberFormat{})
+	if err != nil || !slices.Equal(f.Ownerless, []int{2}) || !slices.Equal(f.Wallets, []int{3}) {
+		t.Errorf("got %+v, %v, want no owner on line 2, and a wallet on line 3", f, err)
 	}
 }
 
