@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/baton-ha/baton/node/chain"
 )
@@ -33,6 +34,9 @@ var (
 func (f NumberFormat) parse(text string) (chain.Amount, error) {
 	if text == "" || text == "-" { // how a spreadsheet's accounting format shows zero
 		return chain.Amount{}, nil
+	}
+	if !utf8.ValidString(text) { // such as the no-break space between thousands, in Windows-1252
+		return chain.Amount{}, errors.New(`is not UTF-8: save the file as "CSV UTF-8"`)
 	}
 	whole, fraction, err := f.split(text)
 	if err != nil {

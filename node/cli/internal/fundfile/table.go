@@ -1,6 +1,7 @@
 package fundfile
 
 import (
+	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -13,6 +14,8 @@ import (
 
 // maxTitleRows is how many rows may precede the header, such as the name and the date of a report.
 const maxTitleRows = 20
+
+const wantedColumns = `columns named "account", "amount" and optionally "asset"`
 
 // table reads the rows below the header.
 type table struct {
@@ -35,11 +38,13 @@ func openTable(text string) (*table, error) {
 	}
 	for _, separator := range ",;\t|" {
 		t := &table{csv: newReader(text, separator)}
+		firstLine := 0
 		for range maxTitleRows + 1 {
 			cells, line, err := t.nextCells()
 			if err != nil {
 				break
 			}
+			firstLine = cmp.Or(firstLine, line)
 			if found, err := t.readHeader(cells); err != nil {
 				return nil, fmt.Errorf("line %d: %w", line, err)
 			} else if found {
@@ -48,15 +53,17 @@ func openTable(text string) (*table, error) {
 			if !slices.ContainsFunc(cells, isAccount) {
 				continue
 			}
-			if len(cells) == 2 && isAccount(cells[0]) {
-				// Start again, because an earlier row may be a mistyped account and must not pass for a title.
-				return &table{csv: newReader(text, separator), width: 2, amount: 1, asset: -1}, nil
+			if len(cells) != 2 || !isAccount(cells[0]) {
+				break
 			}
-			break
+			if line > firstLine { // a mistyped account must not pass for a title
+				return nil, fmt.Errorf("line %d is neither an account with its amount, nor a header with %s",
+					firstLine, wantedColumns)
+			}
+			return &table{csv: newReader(text, separator), width: 2, amount: 1, asset: -1}, nil
 		}
 	}
-	return nil, errors.New(`found no header above the balances: save the file as CSV, with columns named "account", ` +
-		`"amount" and optionally "asset"`)
+	return nil, errors.New("found no header above the balances: save the file as CSV, with " + wantedColumns)
 }
 
 func newReader(text string, separator rune) *csv.Reader {
