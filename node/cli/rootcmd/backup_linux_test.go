@@ -172,9 +172,10 @@ func TestBackupWithAChangedGenesisFile(t *testing.T) {
 
 	s.must(os.WriteFile(path, nil, 0o600))
 	s.pay()
-	if res := s.backUp(0, "--scheduled"); res.Blocks != 1 || res.Prefix != prefix {
-		t.Errorf("got %+v, want one more block in %s", res, prefix)
-	}
+	eventually(t, "a scheduled run saves block 2 in "+prefix, func() bool { // the receipt may precede the signer record
+		res := s.backUp(0, "--scheduled")
+		return res.Latest.To == 2 && res.Prefix == prefix
+	})
 
 	s.must(os.WriteFile(path, bytes.Replace(original, []byte(`"native"`), []byte(`"gold"`), 1), 0o600))
 	clitest.MustContain(t, s.fails(s.on(0, "backup")...), "genesis.json has changed")
