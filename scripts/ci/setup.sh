@@ -41,6 +41,10 @@ for group; do
 		;;
 	ansible) need ansible-playbook ansible-core && need ansible-lint ;;
 	postgres) need_postgres ;;
+	features) # for the benchmark
+		need_postgres
+		/usr/bin/python3 -c 'import cryptography' 2>/dev/null || missing+=(python3-cryptography)
+		;;
 	qemu) need qemu-aarch64 qemu-user ;; # unlike qemu-user-static, it registers nothing in binfmt_misc
 	strace) need strace ;;
 	systemd) need systemd-analyze systemd ;;

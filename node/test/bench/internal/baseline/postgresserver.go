@@ -104,13 +104,13 @@ func (s *postgresServer) initStandby(ctx context.Context, primary Member) error 
 		"--checkpoint=fast", "--no-sync", "--no-manifest")
 }
 
-// serve runs the server until it exits or ctx is done.
-func (s *postgresServer) serve(ctx context.Context, self Member) error {
+// serve runs the server until it exits or ctx is done. flags are passed to the program postgres.
+func (s *postgresServer) serve(ctx context.Context, self Member, flags ...string) error {
 	host, port, err := net.SplitHostPort(self.Raft)
 	if err != nil {
 		return err
 	}
-	return s.run(ctx, "postgres", "-h", host, "-p", port)
+	return s.run(ctx, "postgres", append(flags, "-h", host, "-p", port)...)
 }
 
 // postgresURL returns the URL of a member's database, without the password.

@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // ticksPerSecond is the unit of CPU times in /proc. It is the same on all architectures that Go supports.
@@ -116,6 +119,34 @@ func ProcessTime(pid int) (float64, error) {
 		return 0, fmt.Errorf("CPU time of a node: %w", err)
 	}
 	return sum(fields[11:15]) // utime, stime, cutime and cstime
+}
+
+// TreeTime returns the total CPU time of the given processes and their descendants. Unlike [ProcessTime], it is precise
+// enough for short measurements, because it counts only the children that have exited in ticks.
+func TreeTime(pids ...int) (total time.Duration) {
+	children := listChildren()
+	for queue := slices.Clone(pids); len(queue) > 0; queue = queue[1:] {
+		pid := queue[0]
+		queue = append(queue, children[pid]...)
+		var own unix.Timespec
+		fields, err := readStat(pid)
+		if err != nil || unix.ClockGettime(int32(^pid<<3|2), &own) != nil { // the ID from clock_getcpuclockid(3)
+			continue // the process has exited, so its parent accounts for it
+		}
+		exited, _ := sum(fields[13:15]) // cutime and cstime
+		total += time.Duration(own.Nano()) + time.Duration(exited*float64(time.Second))
+	}
+	return total
+}
+
+// OwnTime returns the CPU time of this process, and of the children that it has waited for.
+func OwnTime() (total time.Duration) {
+	for _, who := range []int{syscall.RUSAGE_SELF, syscall.RUSAGE_CHILDREN} {
+		var ru syscall.Rusage
+		_ = syscall.Getrusage(who, &ru) // the arguments are valid
+		total += time.Duration(ru.Utime.Nano() + ru.Stime.Nano())
+	}
+	return total
 }
 
 // PeakMemory returns the highest resident memory of a process since its start, in bytes.
