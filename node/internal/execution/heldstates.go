@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -29,9 +30,11 @@ const (
 )
 
 const (
-	// heldCacheBytes limits the node cache of one request at a held height. With the chain's cache, a long read would
-	// compete for space with the execution of blocks.
-	heldCacheBytes = 1 << 20
+	// heldCacheBytes limits the node cache of a held height. With the chain's cache, a long read would compete for
+	// space with the execution of blocks.
+	heldCacheBytes = 8 << 20
+	// maxOpenHolds is the number of held heights that keep their node cache between two requests.
+	maxOpenHolds = 4
 	// checkpointPollInterval is how often a caller that waits for a checkpoint repeats its request.
 	checkpointPollInterval = 10 * time.Millisecond
 )
@@ -43,6 +46,8 @@ var ErrTooManyHolds = errors.New("too many heights are held")
 type heldStates struct {
 	mu       sync.Mutex
 	byHeight map[block.Height]heldState
+	// open contains the states of the holds that were read most recently, the latest one last.
+	open []*statemachine.State
 }
 
 type heldState struct {
@@ -52,16 +57,14 @@ type heldState struct {
 	lastRead   time.Time
 }
 
-func (h heldState) open(store *blockstore.Store) (*statemachine.State, error) {
-	cp := h.checkpoint
-	return statemachine.LoadState(store, cp.Root, cp.RootNode, cp.Height, cp.Hash, h.timeMs,
-		merkle.WithCacheBytes(heldCacheBytes))
-}
-
 // expire releases the holds that have reached a time limit. The caller holds the lock.
 func (s *heldStates) expire() {
 	maps.DeleteFunc(s.byHeight, func(_ block.Height, h heldState) bool {
 		return time.Since(h.lastRead) > HoldIdleTimeout || time.Since(h.since) > HoldLifetime
+	})
+	s.open = slices.DeleteFunc(s.open, func(st *statemachine.State) bool {
+		_, held := s.byHeight[st.Height()]
+		return !held
 	})
 }
 
@@ -89,17 +92,32 @@ func (s *heldStates) holdLatest(store *blockstore.Store) (block.Height, error) {
 	return cp.Height, nil
 }
 
-// use returns the hold at height h and restarts its idle timeout. It returns false if h is not held.
-func (s *heldStates) use(h block.Height) (heldState, bool) {
+// read returns the state at height h, and restarts the idle timeout of its hold. It returns nil if h is not held.
+func (s *heldStates) read(store merkle.NodeStore, h block.Height) (st *statemachine.State, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.expire()
 	held, ok := s.byHeight[h]
-	if ok {
-		held.lastRead = time.Now()
-		s.byHeight[h] = held
+	if !ok {
+		return nil, nil
 	}
-	return held, ok
+	held.lastRead = time.Now()
+	s.byHeight[h] = held
+	if i := slices.IndexFunc(s.open, func(st *statemachine.State) bool { return st.Height() == h }); i >= 0 {
+		st = s.open[i]
+		s.open = slices.Delete(s.open, i, i+1)
+	} else {
+		cp := held.checkpoint
+		st, err = statemachine.LoadState(store, cp.Root, cp.RootNode, h, cp.Hash, held.timeMs,
+			merkle.WithCacheBytes(heldCacheBytes))
+		if err != nil {
+			return nil, err
+		}
+	}
+	if s.open = append(s.open, st); len(s.open) > maxOpenHolds {
+		s.open = slices.Delete(s.open, 0, 1)
+	}
+	return st, nil
 }
 
 func (s *heldStates) releaseAll() {
@@ -121,8 +139,8 @@ func (s *heldStates) lowest(limit block.Height) block.Height {
 
 // HoldHeight chooses a height at or above the final height atLeast, and keeps its state available to
 // [FinalChain.StateAt] until [HoldIdleTimeout] or [HoldLifetime] expires, or a full disk forces the node to prune the
-// state. The state is read from a checkpoint, so a hold needs almost no memory. HoldHeight returns [ErrTooManyHolds],
-// an error of [FinalChain.AwaitCheckpoint], or an error of the store.
+// state. The state is read from a checkpoint, so a hold needs no memory apart from its cache (see [maxOpenHolds]).
+// HoldHeight returns [ErrTooManyHolds], an error of [FinalChain.AwaitCheckpoint], or an error of the store.
 func (f *FinalChain) HoldHeight(ctx context.Context, atLeast block.Height) (block.Height, error) {
 	if err := f.AwaitCheckpoint(ctx, atLeast); err != nil {
 		return 0, err

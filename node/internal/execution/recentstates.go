@@ -48,8 +48,8 @@ func (r *recentStates) add(parent, tip *statemachine.State) {
 // state is available if it is held (see [FinalChain.HoldHeight]) or very recent. Otherwise StateAt returns
 // [ErrStateGone]. It can also return the error of ctx, or an error of the store.
 func (f *FinalChain) StateAt(ctx context.Context, h block.Height) (*statemachine.State, error) {
-	if held, ok := f.held.use(h); ok {
-		return held.open(f.store)
+	if st, err := f.held.read(f.store, h); st != nil || err != nil {
+		return st, err
 	}
 	f.mu.Lock()
 	f.states.until = f.tip.Height() + blocksAfterRequest
