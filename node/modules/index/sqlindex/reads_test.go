@@ -79,6 +79,27 @@ func TestHistoryRejectsAPositionOfAnotherChain(t *testing.T) {
 	})
 }
 
+// A page reads its details with several queries, which must neither skip nor repeat a transaction.
+func TestLongHistory(t *testing.T) {
+	onBoth(t, func(w *testEnv) {
+		const opening, payments = 50, 2*detailsPerQuery + 2
+		x := w.start("indexer")
+		var want []string
+		for i := 1; i <= payments; i++ {
+			w.pay("ann", "carol", 1) // not part of the history
+			paid := w.pay("ann", "bob", 2)
+			want = append(want, fmt.Sprintf("%d.0 [{native 2 %d}]", paid.Height, opening+2*i))
+		}
+		for _, limit := range []int{detailsPerQuery, detailsPerQuery + 1, payments + 1} {
+			up := w.history(x.api, "bob", api.HistoryQuery{After: &api.Position{}, Limit: limit})
+			down := w.history(x.api, "bob", api.HistoryQuery{Limit: limit})
+			if slices.Reverse(down); !slices.Equal(up, want) || !slices.Equal(down, want) {
+				w.t.Errorf("pages of %d: forwards %v, backwards %v", limit, up, down)
+			}
+		}
+	})
+}
+
 func TestReads(t *testing.T) {
 	onBoth(t, func(w *testEnv) {
 		t, ctx, x := w.t, w.t.Context(), w.start("indexer")
