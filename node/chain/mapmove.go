@@ -274,7 +274,13 @@ func (m *mapMigration[OldK, OldV, K, V]) moveEntry(ctx *Context, stored, text []
 	if err != nil {
 		return err
 	}
-	return recordSchemaError(ctx, m.to.write(ctx, e.Key, converted)) // write also removes the old entry
+	return recordSchemaError(ctx, m.to.replace(ctx, e.Key, converted, func() error {
+		// The entry is known to exist. It is read again because a step ends by its count of accesses, which is frozen.
+		if _, found, err := m.from.Get(ctx, old.Key); !found {
+			return err
+		}
+		return m.from.Delete(ctx, old.Key)
+	}))
 }
 
 func (m *mapMigration[OldK, OldV, K, V]) convertAll(r Reader, size int, fn func(Entry[K, V]) error) error {

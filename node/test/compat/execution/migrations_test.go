@@ -19,6 +19,28 @@ func migrationCases(tr *transcript) {
 	movingMapCases(tr)
 	migrationStepCases(tr)
 	deepValueCases(tr)
+	stepAccessCases(tr)
+}
+
+// stepAccessCases end a step by its accesses after many entries, so the hash depends on the exact charge for each.
+func stepAccessCases(tr *transcript) {
+	old := chain.NewMap("old", newOwnerIndex())
+	byLength := chain.NewIndex("length", func(_ uint64, v item) int64 { return int64(len(v.Text)) })
+	indexed := chain.MovedMap("indexed", old, func(key uint64, v item) (uint64, item) { return key, v }, nil,
+		newOwnerIndex(), byLength)
+	rekeyed := chain.MovedMap("rekeyed", old,
+		func(key uint64, v item) (int64, item) { return -int64(key), v },
+		func(key int64) (uint64, bool) { return uint64(-key), key <= 0 })
+	var entries []handler
+	for key := range uint64(120) {
+		entries = append(entries, put(old, key, item{Owner: "a", Text: text(5000)}))
+	}
+	c := newChain(tr.t, newGenesis(), using("1", old), using("indexed", indexed), using("rekeyed", rekeyed)).
+		run(all(entries...)).prepared()
+	for _, version := range []string{"indexed", "rekeyed"} {
+		first := tr.check(version+" map: step ends by its accesses", c.upgrade(version).prepared().build())
+		tr.check(version+" map: next step", first.build())
+	}
 }
 
 // deepValueCases converts the deepest value that a client can store into a value with one more level.
