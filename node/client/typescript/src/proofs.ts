@@ -3,7 +3,6 @@
 import { Reader, digest, hex, join, sized, uint, unhex, zeroHash } from './bytes.js';
 import { check } from './errors.js';
 import { sourceOf } from './json.js';
-import { verify } from './keys.js';
 import { type Rotation, type Signers, encodeSignatures } from './signers.js';
 import { transactionHash } from './transaction.js';
 import type { Account, Block, Header, StateEntry } from './types.js';
@@ -62,9 +61,7 @@ function headerHash(h: FullHeader): string {
 export async function verifyHeader(header: FullHeader, signature: string, signers: Signers): Promise<string> {
   const hash = headerHash(header);
   check((header.height === 0 ? hash : header.genesis) === signers.trust.genesis, 'the block belongs to another chain');
-  const signed =
-    header.height === 0 ||
-    (await verify(signers.at(header.height), join(['baton/block/v1\n', unhex(hash)]), signature));
+  const signed = header.height === 0 || (await signers.signed(header.height, hash, signature));
   check(signed, `block ${header.height} is not signed by the processor`);
   return hash;
 }

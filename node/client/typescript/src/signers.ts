@@ -32,6 +32,8 @@ const withoutAcceptance = (r: Rotation): Bytes =>
 
 /** An immutable, verified list of processor keys. */
 export class Signers {
+  #lastCheck?: { height: number; hash: string; signature: string; valid: Promise<boolean> };
+
   constructor(
     readonly trust: Trust,
     readonly rotations: Rotation[] = [],
@@ -54,6 +56,18 @@ export class Signers {
   /** Returns the key that signs the block at `height`. */
   at(height: number): string {
     return this.rotations.findLast((r) => r.from <= height)?.public_key ?? this.trust.processor;
+  }
+
+  /**
+   * Reports whether the block with this height and hash is signed by its key. The witnesses of a read usually return
+   * the same block, so consecutive calls with the same arguments share one check.
+   */
+  signed(height: number, hash: string, signature: string): Promise<boolean> {
+    const last = this.#lastCheck;
+    if (last?.hash === hash && last.height === height && last.signature === signature) return last.valid;
+    const valid = verify(this.at(height), join(['baton/block/v1\n', unhex(hash)]), signature);
+    this.#lastCheck = { height, hash, signature, valid };
+    return valid;
   }
 
   /**

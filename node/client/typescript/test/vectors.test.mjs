@@ -6,7 +6,7 @@ import { describe, test } from 'node:test';
 import { secp256k1 } from '@noble/curves/secp256k1.js';
 import { keccak_256 } from '@noble/hashes/sha3.js';
 import { Client, keyFromFile, signTransaction, transactionHash, walletSigner } from '../dist/index.js';
-import { hex, unhex } from '../dist/bytes.js';
+import { digest as digestOf, hex, uint, unhex } from '../dist/bytes.js';
 import { decodeRecord, messagesDigest, recordKey } from '../dist/idempotency.js';
 import { RawJSON, parse, parseKeepingSource, sourceOf, stringify } from '../dist/json.js';
 import { accountKey, checkAccount, decodeAccount, eventsHash, verifyBlock, verifyProof, walk } from '../dist/proofs.js';
@@ -111,6 +111,36 @@ test('a header with a layout asks for a newer client', async () => {
   const { public_key: id, proof } = vectors.accounts.find((v) => v.valid).response;
   const header = { ...proof.header, layout: 3 };
   await assert.rejects(verifyProof(accountKey(id), { ...proof, header }, signers), /upgrade the client/);
+});
+
+test('proofs for the same block share one signature check, and no other proof does', async (t) => {
+  const checks = t.mock.method(crypto.subtle, 'verify');
+  const signers = new Signers(trust);
+  const { public_key: id, proof } = vectors.accounts.find((v) => v.valid && v.response.proof.header.height).response;
+  const verify = (change) => verifyProof(accountKey(id), { ...proof, ...change }, signers);
+  await Promise.all([verify(), verify()]);
+  assert.equal(checks.mock.callCount(), 1);
+  for (const change of [
+    { signature: vectors.transactions[0].request.signature },
+    { signature: [proof.signature] },
+    { header: { ...proof.header, term: proof.header.term + 1 } },
+  ]) {
+    await assert.rejects(verify(change));
+    await verify();
+  }
+});
+
+test('Node.js and browsers compute the same digest', async (t) => {
+  t.mock.method(process, 'getBuiltinModule', () => undefined);
+  const browser = await import('../dist/bytes.js?browser');
+  for (const parts of [[], ['é\ud800', Uint8Array.of(0, 255)], ['x'.repeat(1000)]])
+    assert.equal(digestOf(parts), browser.digest(parts));
+});
+
+test('an integer must fit its field', () => {
+  assert.equal(hex(uint(8, 2n ** 64n - 1n)), 'ff'.repeat(8));
+  assert.equal(hex(uint(4, 258)), '00000102');
+  for (const n of [2 ** 16, 2n ** 16n, -1, 1.5, '1']) assert.throws(() => uint(2, n), String(n));
 });
 
 test('tree proofs', () => {
