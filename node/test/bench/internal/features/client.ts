@@ -8,7 +8,8 @@ type Operation = (args: string[]) => Promise<unknown>;
 
 const [keyFile, ...nodes] = process.argv.slice(2);
 const client = new Client({ nodes, timeoutMs: 240_000 });
-const sender = client.sender(await keyFromFile(readFileSync(keyFile, 'utf8')));
+const key = await keyFromFile(readFileSync(keyFile, 'utf8'));
+const sender = client.sender(key);
 const pay = (to: string) => [{ type: 'transfer', to, asset: 'native', amount: '1' }];
 
 /** Returns an operation that calls `f` with one argument at a time. */
@@ -27,6 +28,9 @@ const operations: Record<string, Operation> = {
   sendOnce: each((to) => sender.sendOnce(crypto.randomUUID(), pay(to))),
   sendAll: (recipients) => Promise.all(recipients.map((to) => sender.send(pay(to)))),
 };
+
+// V8 optimizes fetch only after thousands of calls. Until then, its compiler would be much of every row's cost.
+for (let i = 0; i < 1500; i++) await client.account(key.publicKey);
 
 for await (const line of createInterface({ input: process.stdin })) {
   const [name, ...args] = line.split(' ');
