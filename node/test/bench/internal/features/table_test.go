@@ -9,10 +9,12 @@ import (
 
 func TestTableComparesMatchingRowsAndSizes(t *testing.T) {
 	result := func(row string, size int, cpu time.Duration, peak int64) Result {
-		return Result{Row: row, Reference: "psql", Size: size, Cost: Cost{cpu, peak}, ReferenceCPU: 10 * time.Millisecond}
+		const reference = 10 * time.Millisecond
+		return Result{Row: row, Reference: "psql", Size: size, Cost: Cost{cpu, peak}, ReferenceCPU: reference}
 	}
 	file := filepath.Join(t.TempDir(), "results.json")
-	if err := (Table{result("doctor", 10, 2*time.Second, 200<<20), result("gone", 1, time.Second, 0)}).Save(file); err != nil {
+	saved := Table{result("doctor", 10, 2*time.Second, 200<<20), result("gone", 1, time.Second, 0)}
+	if err := saved.Save(file); err != nil {
 		t.Fatal(err)
 	}
 	before, err := LoadTable(file)
