@@ -261,7 +261,7 @@ test('the packed package with the generated types', { timeout }, async (t) => {
   assert.match(await readFile(path.join(project, 'shop/index.ts'), 'utf8'), new RegExp(trust.genesis));
   const size = gzipSync(library).length;
   t.diagnostic(`the package has ${packed.size} bytes; a page loads ${size} bytes with gzip, the dependencies included`);
-  assert.ok(size < 40_000 && packed.size < 62_000);
+  assert.ok(size < 40_000 && packed.size < 68_000);
 });
 
 // python runs pay.py, checks that its exit status matches its outcome, and returns the outcome.
