@@ -45,9 +45,8 @@ func (s *Sender) NewQueue(ctx context.Context, size int) *Queue {
 	if size <= 0 {
 		panic(fmt.Sprintf("client: the size of a queue must be positive, not %d", size))
 	}
-	return &Queue{
-		sender: s, size: size, ctx: ctx, batches: &sendQueue{client: s.queue.client, key: s.queue.key, ordered: true},
-	}
+	batches := &sendQueue{client: s.queue.client, key: s.queue.key, ordered: true, lastSigner: s.queue.lastSigner}
+	return &Queue{sender: s, size: size, ctx: ctx, batches: batches}
 }
 
 // Pending is a call in a [Queue]. It is safe for concurrent use.

@@ -216,6 +216,24 @@ func TestQueueStopsAfterOpenOrder(t *testing.T) {
 	})
 }
 
+// The sender may be used whenever its queue is idle. That makes the nonce that the queue remembers stale.
+func TestQueueAlternatesWithItsSender(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
+		s := l.newSender(t)
+		q := s.NewQueue(t.Context(), 9)
+		for _, amount := range []int{1, 3} {
+			if _, err := enqueue(t, q, "", amount)(); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := s.Send(t.Context(), pay(amount+1)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		l.wantAmounts(t, 1, 2, 3, 4)
+	})
+}
+
 func TestQueueEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t, 1000)

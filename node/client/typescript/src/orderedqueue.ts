@@ -16,8 +16,8 @@ export class OrderedQueue extends SendQueue {
   readonly #calls = new Set<Call>();
   #stopped: QueueStoppedError | undefined;
 
-  constructor({ submitter, account, keys, timeoutMs }: SendQueue, size: number) {
-    super(submitter, account, keys, timeoutMs);
+  constructor({ submitter, account, keys, timeoutMs, lastSigner }: SendQueue, size: number) {
+    super(submitter, account, keys, timeoutMs, lastSigner);
     if (!Number.isSafeInteger(size) || size < 1) throw new RangeError('the size of a queue must be a positive integer');
     this.#size = size;
   }

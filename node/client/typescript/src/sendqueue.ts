@@ -103,6 +103,11 @@ export class SendQueue {
     readonly account: string,
     readonly keys: [Signer, ...Signer[]],
     readonly timeoutMs: number,
+    /**
+     * Shared by a sender and its queues, and names whichever signed the latest batch. The others must not reuse their
+     * nonces, because a taken nonce would stop a `Queue`.
+     */
+    readonly lastSigner: { queue?: SendQueue } = {},
   ) {}
 
   async send(messages: object[], options: SendOptions): Promise<Receipt<any>> {
@@ -261,7 +266,8 @@ export class SendQueue {
    * that costs a round, just like losing the race after a read.
    */
   async #next(signal: AbortSignal): Promise<Pick<Draft, 'chain_id' | 'genesis'> & { nonce: number }> {
-    const [executed, now] = [this.#executed, performance.now()];
+    const [executed, now] = [this.lastSigner.queue === this && this.#executed, performance.now()];
+    this.lastSigner.queue = this;
     this.#executed = undefined;
     if (!executed || now >= executed.until || now < this.#sharedUntil) return this.submitter.next(this.account, signal);
     const { draft, nonce } = executed.flight;

@@ -99,6 +99,17 @@ test('the calls behind an order that stays open do not execute', async (t) => {
   assert.deepEqual([amountsIn(model), model.noops], [[1], 0]);
 });
 
+test('a sender may be used whenever its queue is idle', async (t) => {
+  const model = new Model(t);
+  const sender = model.sender();
+  const queue = sender.queue(9);
+  for (const amount of [1, 3]) {
+    await queue.send(pay(amount));
+    await sender.send(pay(amount + 1));
+  }
+  assert.deepEqual(amountsIn(model), [1, 2, 3, 4]);
+});
+
 test('a sender reads the nonce only if it has no recent receipt, or shares the account', async (t) => {
   const model = new Model(t);
   let now = 0;
