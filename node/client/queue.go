@@ -152,7 +152,7 @@ func (q *Queue) settleBatch(batch []*flight) {
 			// Filling a gap now could execute a call although an earlier call remains open.
 			gap = nil
 			for _, f := range batch {
-				if f.waitsForLowerNonce() {
+				if _, missing := f.missingNonce(); missing {
 					f.abandon(stopped)
 				}
 			}

@@ -216,6 +216,31 @@ func TestQueueStopsAfterOpenOrder(t *testing.T) {
 	})
 }
 
+// A stopped queue fills no gap, so a cancellation behind an open order can never execute.
+func TestStoppedQueueAbandonsCancellation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
+		l.override = func(tx ledgerTx) *api.Error {
+			if tx.Key == "" || tx.isNoop() {
+				return nil
+			}
+			refusal := apierror.Rejected("max_height has passed") // checked before the nonce
+			refusal.Retryable = tx.Key == "open"
+			return refusal
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		q := l.newSender(t).NewQueue(ctx, 9)
+		startBatch(t, q)
+		enqueue(t, q, "open", 2)
+		_, err := enqueue(t, q, "expired", 3)()
+		if !errors.Is(wantUnknown(t, err), client.ErrQueueStopped) || ctx.Err() != nil {
+			t.Errorf("got %v, want a stopped queue before its context ends", err)
+		}
+		l.want(t, 1, 0)
+	})
+}
+
 // The sender may be used whenever its queue is idle. That makes the nonce that the queue remembers stale.
 func TestQueueAlternatesWithItsSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
