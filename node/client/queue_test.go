@@ -216,6 +216,61 @@ func TestQueueStopsAfterOpenOrder(t *testing.T) {
 	})
 }
 
+// A call whose earlier attempt got no response may still execute, so a stopped queue must not report it as failed.
+func TestStoppedQueueReportsExposedCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
+		l.override = func(tx ledgerTx) *api.Error {
+			if tx.Key == "" {
+				return nil
+			}
+			refusal := apierror.Rejected("the message type is disabled")
+			refusal.Retryable = true
+			return refusal
+		}
+		q := l.newSender(t).NewQueue(t.Context(), 9)
+		startBatch(t, q)
+		enqueue(t, q, "open", 2)
+		behind := enqueue(t, q, "", 3)
+		time.Sleep(roundTrip)
+		l.set(func() { l.dropResponses = 1 })
+		if _, err := behind(); wantUnknown(t, err).Tx == nil {
+			t.Errorf("got %v, want the call's transaction", err)
+		}
+		l.wantAmounts(t, 1)
+	})
+}
+
+// An order that cannot be signed stays open, so the calls behind it must not take its nonce.
+func TestQueueStopsAfterUnsignedOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
+		q := l.newSender(t).NewQueue(t.Context(), 9)
+		startBatch(t, q)
+		if _, err := q.SendOnce("oversized", oversizedMessage()); err != nil {
+			t.Fatal(err)
+		}
+		wantNotExecuted(t, enqueue(t, q, "", 3))
+		l.wantAmounts(t, 1)
+	})
+}
+
+// An order that is repeated after its maximum height must report that it was paid.
+func TestQueueFindsRecordOfExpiredOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t, 1000)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		q := l.newSender(t).WithMaxHeight(1).NewQueue(ctx, 9)
+		for range 2 {
+			if paid, err := enqueue(t, q, "order", 1)(); !paid {
+				t.Errorf("the order is not reported as paid: %v", err)
+			}
+		}
+		l.want(t, 1, 0)
+	})
+}
+
 // A stopped queue fills no gap, so a cancellation behind an open order can never execute.
 func TestStoppedQueueAbandonsCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -139,3 +139,21 @@ func TestTransactionsBehindParkedOneTakeNoPlace(t *testing.T) {
 	wantTxs(t, "after the response, without a backlog", p.Take(5, 1<<20), a0, a1, b0, b1, c0)
 	check(t, p)
 }
+
+func TestSkippedTransactionBehindParkedOneIsNoBacklog(t *testing.T) {
+	b := newBlockMaker(t, 3)
+	p := New(settings.Default().Limits, nil)
+	a0, a1, b0, b1, c0 := b.pay(0, 0), b.pay(0, 1), b.pay(1, 0), b.pay(1, 1), b.pay(2, 0)
+	addFrom(t, p, "maker", a0, a1)
+	p.Park(p.Take(1, 1<<20)[0])
+	includeFirst(t, p, p.Take(9, 1<<20), 0)
+	addFrom(t, p, "maker", b0, b1)
+	addFrom(t, p, "taker", c0)
+	taken := p.Take(9, 1<<20)
+	wantTxs(t, "the next block", taken, a1, b0, b1, c0)
+
+	includeFirst(t, p, append(taken, a0), len(taken)+1)
+	if len(p.stalled) > 0 {
+		t.Error("the account is still stalled after its parked transaction was included")
+	}
+}
