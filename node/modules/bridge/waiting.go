@@ -14,7 +14,11 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/internal/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
+
+// searchTimeout leaves time to search the longest delay, 30 days, at a provider that allows five blocks per request.
+const searchTimeout = 2 * time.Hour
 
 func newBridgeWaitingCmd() *cobra.Command {
 	var (
@@ -30,7 +34,8 @@ func newBridgeWaitingCmd() *cobra.Command {
 		Long: "Show whether the contract is paused, and list the payments and key changes that are waiting for\n" +
 			"its delay. The command queries only the RPC provider, so it also shows calls that bypassed the\n" +
 			"chain. To verify a payment, compare it with GET /v1/bridges/NAME/payouts/ID. The contract\n" +
-			"reports only a hash of new keys, so pass the change file that you expect with --sets to verify them.",
+			"reports only a hash of new keys, so pass the change file that you expect with --sets to verify them.\n\n" +
+			"With a provider's free plan, the search takes about two minutes per day that a call has waited.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			g, b, err := current.loadBridge(name)
 			if err != nil {
@@ -62,7 +67,7 @@ func newBridgeWaitingCmd() *cobra.Command {
 	}
 	current.add(cmd)
 	addRPCFlag(cmd, &rpc)
-	addTimeoutFlag(cmd, &timeout)
+	cmd.Flags().Var(duration.Flag(&timeout, searchTimeout), "timeout", "how long to search the external chain")
 	cmdutil.AddJSONFlag(cmd, &asJSON)
 	cmd.Flags().StringVar(&name, "name", "", "name of the bridge (default: the only one)")
 	cmd.Flags().StringVar(&sets, "sets", "", "change file to compare with the pending keys")

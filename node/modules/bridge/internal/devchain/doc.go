@@ -6,5 +6,7 @@
 //	go c.Serve(ctx, listener)                   // or http.Serve(listener, c), and c.Mine() for each block
 //	client, err := evm.New(evm.Config{URLs: …, ChainID: devchain.ChainID, Key: devchain.Key(0), …})
 //
+// A [Provider] adds the limits and errors of a hosted provider.
+//
 // Gas is free. The private keys are publicly known, so a devchain must never hold anything of value.
 package devchain

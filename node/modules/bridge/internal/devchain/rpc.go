@@ -163,6 +163,9 @@ func (c *Chain) serve(q *request) (any, error) {
 			return c.estimateGas(&call)
 		}
 		number, err := c.resolveBlockNumber(q, 1)
+		if err == nil && call.To == nil && string(call.Data) == contract.BlockNumberProbe {
+			return ethwire.Data(contract.Uint(number)), nil
+		}
 		if err != nil || call.To == nil {
 			return nil, errors.Join(errReverted, err)
 		}

@@ -11,10 +11,11 @@
 //
 // # Providers
 //
-// A provider is a JSON-RPC endpoint. A Client uses one provider at a time. After an error it retries the operation
-// with the next provider, and keeps using that one. Every provider must report the expected chain id. Responses are
-// subject to a size limit and a timeout. If a provider rejects a long block range, the client retries with a shorter
-// range.
+// A provider is a JSON-RPC endpoint. A Client uses one provider at a time. It classifies each error as a rate limit, a
+// temporary failure, a revert or a rejection, and takes only the last two for facts. After any other error, it repeats
+// the request a few times. It then retries the operation with the next provider, and keeps using that one. Every
+// provider must report the expected chain id. Responses are subject to a size limit and a timeout. The client adapts
+// its requests for logs to the block range that a provider allows, and continues an interrupted search.
 //
 // The client verifies events against the contract's running hash, which detects missing and corrupt events. It cannot
 // detect a provider that fabricates a consistent history. The bridge is safe against that as long as approvers and
@@ -29,6 +30,9 @@
 //   - If the transaction is not mined within ResendAfter, the client resends it with a higher fee.
 //   - If unknown transactions from an earlier run are pending, the client waits up to ResendAfter, and then replaces
 //     them.
+//
+// A call that waits for its transaction signs it with a second nonce only if no provider can have the first version.
+// If it gives up on a transaction that may still be mined, it returns an [UnknownOutcomeError].
 //
 // All of this happens during method calls. The Client starts no background goroutine.
 package evm

@@ -2,9 +2,7 @@ package evm
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"math"
 
 	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/ethwire"
@@ -68,9 +66,13 @@ func (c *Client) PendingCalls(ctx context.Context) (contract.PendingCalls, error
 		if err != nil {
 			return w, err
 		}
-		logs, err := p.logs(ctx, c.config.Contract, contract.PendingCallTopics(), from, head, math.MaxInt)
-		for i := 0; i < len(logs) && err == nil; i++ {
-			err = w.Apply(&logs[i])
+		scan := logScan{address: c.config.Contract, topics: contract.PendingCallTopics(), from: from, end: head + 1}
+		for err == nil && !scan.done() {
+			var logs []ethwire.Log
+			logs, err = scan.next(ctx, p)
+			for i := 0; i < len(logs) && err == nil; i++ {
+				err = w.Apply(&logs[i])
+			}
 		}
 		if err == nil && (g.HeldUntil != 0 && len(w.Payments) == 0 || g.KeysAt != 0 && len(w.Sets) == 0) {
 			err = fmt.Errorf("%w for a held payment or an announced key change", ErrNoLog)
@@ -98,10 +100,4 @@ func (c *Client) Keys(ctx context.Context) (Keys, error) {
 // Call sends a transaction with the given call data to the contract, waits until it is mined, and returns its hash.
 func (c *Client) Call(ctx context.Context, data []byte) (tx string, err error) {
 	return txHashOf(c.sendAndWait(ctx, &c.config.Contract, nil, data))
-}
-
-// IsRevert reports whether err is a [RevertError] caused by the named contract error, such as "Paused".
-func IsRevert(err error, reason string) bool {
-	refused, ok := errors.AsType[*RevertError](err)
-	return ok && refused.Reason == reason
 }

@@ -3,11 +3,9 @@ package evm
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"math/big"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -39,10 +37,7 @@ const (
 	refreshInterval = 500 * time.Millisecond
 )
 
-var (
-	errNoKey       = errors.New("cannot send transactions: no key configured")
-	errUnderpriced = errors.New("the fee is too low to replace a transaction")
-)
+var errNoKey = errors.New("cannot send transactions: no key configured")
 
 // txPurpose identifies the purpose of a transaction, so that a repeated call does not send it twice.
 type txPurpose struct {
@@ -54,9 +49,10 @@ type txPurpose struct {
 type transaction struct {
 	task     txPurpose
 	tx       ethwire.Tx
-	hash     ethwire.Hash
-	accepted bool      // a provider has accepted it
-	sent     time.Time // when it was last sent
+	hashes   []ethwire.Hash // of each version that has been sent, because each fee increase changes the hash
+	exposed  bool           // a provider may have a version, so the transaction may be mined
+	accepted bool           // a provider has accepted a version
+	sent     time.Time      // when it was last sent
 }
 
 // outbox tracks the transactions in flight by nonce. A nonce stays assigned to its transaction until it is mined,
@@ -75,29 +71,47 @@ type outbox struct {
 }
 
 // sendOrResend sends a new transaction for task t or, if one is already in flight, resends it when necessary. It does
-// not wait for the transaction to be mined.
+// not wait for the transaction to be mined. It returns the task's transaction, if there is one, even with an error.
 func (c *Client) sendOrResend(
 	ctx context.Context, t txPurpose, to *ethsig.Address, value *big.Int, data []byte,
-) (ethwire.Hash, error) {
+) (*transaction, error) {
 	if c.config.Key == nil {
-		return ethwire.Hash{}, errNoKey
+		return nil, errNoKey
 	}
-	if err := c.refreshNoncesAndFees(ctx); err != nil {
-		return ethwire.Hash{}, err
-	}
-	if hash, found, err := c.resendStalled(ctx, t); found {
-		return hash, err
+	if sent, err := c.resendStalled(ctx, t); sent != nil || err != nil {
+		return sent, err
 	}
 	gas, err := c.estimateGas(ctx, to, value, data)
 	if err != nil {
-		return ethwire.Hash{}, err
+		return nil, err
 	}
 	sent, err := c.outbox.add(t, ethwire.Tx{ChainID: c.config.ChainID, Gas: gas, To: to, Value: value, Data: data},
 		c.config.ResendAfter)
 	if err != nil {
-		return ethwire.Hash{}, err
+		return nil, err
 	}
-	return c.send(ctx, sent)
+	return sent, c.send(ctx, sent)
+}
+
+// state returns a copy of t.
+func (o *outbox) state(t *transaction) transaction {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return *t
+}
+
+// withdraw removes a transaction that no provider has, and reports whether that was possible. It is not if a later
+// transaction needs the nonce to be used.
+func (o *outbox) withdraw(t *transaction) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if t.exposed || o.inFlight[t.tx.Nonce+1] != nil {
+		return false
+	}
+	if o.inFlight[t.tx.Nonce] == t {
+		delete(o.inFlight, t.tx.Nonce)
+	}
+	return true
 }
 
 // add registers tx under the lowest free nonce. If a concurrent call has already added a transaction for this task,
@@ -186,42 +200,47 @@ func (c *Client) refreshNoncesAndFees(ctx context.Context) error {
 	})
 }
 
-// resendStalled resends two transactions if necessary: the oldest one in flight, which blocks all the others, and the
-// one for task t. It returns the hash of the task's transaction, or false if the task has none.
-func (c *Client) resendStalled(ctx context.Context, t txPurpose) (ethwire.Hash, bool, error) {
+// resendStalled refreshes the nonces and fees, and resends two transactions if necessary: the oldest one in flight,
+// which blocks all the others, and the one for task t. It returns the task's transaction, or nil if it has none.
+func (c *Client) resendStalled(ctx context.Context, t txPurpose) (*transaction, error) {
+	if err := c.refreshNoncesAndFees(ctx); err != nil {
+		return nil, err
+	}
 	o := &c.outbox
 	o.mu.Lock()
 	oldest, local := o.inFlight[o.mined], o.find(t)
 	o.mu.Unlock()
 	if oldest != nil && oldest != local {
-		_, _ = c.resend(ctx, oldest) // the callers for that task will see the error
+		_ = c.resend(ctx, oldest) // the callers for that task will see the error
 	}
 	if local == nil {
-		return ethwire.Hash{}, false, nil
+		return nil, nil
 	}
-	hash, err := c.resend(ctx, local)
-	return hash, true, err
+	return local, c.resend(ctx, local)
 }
 
-// resend resends t, with a higher fee if a provider had already accepted it. It does nothing if t was sent recently
-// and may still be mined unchanged.
-func (c *Client) resend(ctx context.Context, t *transaction) (ethwire.Hash, error) {
+// isDue reports whether the transaction was sent too long ago to expect that it will be mined unchanged.
+func (t *transaction) isDue(resendAfter time.Duration) bool {
+	if !t.accepted {
+		resendAfter = refreshInterval
+	}
+	return time.Since(t.sent) >= resendAfter
+}
+
+// resend resends t if it is due, with a higher fee if a provider had already accepted it.
+func (c *Client) resend(ctx context.Context, t *transaction) error {
 	o := &c.outbox
 	o.mu.Lock()
-	wait := refreshInterval
-	if t.accepted {
-		wait = c.config.ResendAfter
-	}
-	if time.Since(t.sent) < wait {
-		defer o.mu.Unlock()
-		return t.hash, nil
+	if !t.isDue(c.config.ResendAfter) || o.inFlight[t.tx.Nonce] != t {
+		o.mu.Unlock()
+		return nil
 	}
 	// A gap means that a provider reported a wrong nonce. Drop the transaction, so that the next call assigns a new
 	// nonce.
 	if o.hasNonceGap(t.tx.Nonce) {
 		delete(o.inFlight, t.tx.Nonce)
-		defer o.mu.Unlock()
-		return t.hash, nil
+		o.mu.Unlock()
+		return nil
 	}
 	t.sent = time.Now() // keeps concurrent calls from resending it too
 	t.tx.Tip, t.tx.MaxFee = max(t.tx.Tip, o.tip), max(t.tx.MaxFee, o.fee)
@@ -258,7 +277,7 @@ func (t *transaction) raiseFee(highest uint64) error {
 
 // send signs the transaction and submits it to the providers. An unknown pending transaction may hold the same nonce,
 // so send raises the fee until a provider accepts the replacement or the fee cap is reached.
-func (c *Client) send(ctx context.Context, t *transaction) (ethwire.Hash, error) {
+func (c *Client) send(ctx context.Context, t *transaction) error {
 	o := &c.outbox
 	for {
 		o.mu.Lock()
@@ -267,10 +286,14 @@ func (c *Client) send(ctx context.Context, t *transaction) (ethwire.Hash, error)
 		o.mu.Unlock()
 
 		raw, hash := tx.Sign(c.config.Key)
-		err := c.sendRaw(ctx, raw, again)
+		exposed, err := c.sendRaw(ctx, raw, again)
 
 		o.mu.Lock()
-		t.hash = hash
+		// A version that every provider has rejected needs no receipt lookups, unless it may have used the nonce itself.
+		if (exposed || errors.Is(err, ErrNonceUsed)) && !slices.Contains(t.hashes, hash) {
+			t.hashes = append(t.hashes, hash)
+		}
+		t.exposed = t.exposed || exposed
 		switch {
 		case err == nil:
 			t.accepted = true
@@ -285,20 +308,25 @@ func (c *Client) send(ctx context.Context, t *transaction) (ethwire.Hash, error)
 			}
 		}
 		o.mu.Unlock()
-		return hash, err
+		return err
 	}
 }
 
 // sendRaw submits a signed transaction to one provider or, if again is set, to all of them, because the first provider
-// may not have propagated it.
-func (c *Client) sendRaw(ctx context.Context, raw []byte, again bool) error {
+// may not have propagated it. It reports whether any provider may have the transaction now.
+func (c *Client) sendRaw(ctx context.Context, raw []byte, again bool) (exposed bool, err error) {
 	send := func(p *provider) error {
 		var hash ethwire.Hash
-		err := p.call(ctx, &hash, "eth_sendRawTransaction", ethwire.Data(raw))
-		return classifySendError(err)
+		err := p.callOnce(ctx, &hash, "eth_sendRawTransaction", ethwire.Data(raw))
+		if errors.Is(err, errAlreadyKnown) {
+			err = nil
+		}
+		exposed = exposed || err == nil || mayHaveExecuted(err)
+		return err
 	}
 	if !again {
-		return c.tryProviders(ctx, send)
+		err = c.tryProviders(ctx, send)
+		return exposed, err
 	}
 	var problems []error
 	for _, p := range c.providers {
@@ -307,32 +335,9 @@ func (c *Client) sendRaw(ctx context.Context, raw []byte, again bool) error {
 		}
 	}
 	if len(problems) < len(c.providers) {
-		return nil
+		return exposed, nil
 	}
-	return errors.Join(problems...)
-}
-
-// classifySendError maps the error messages of common Ethereum node implementations to our sentinel errors. A
-// transaction that the node already knows counts as a success.
-func classifySendError(err error) error {
-	var resp *rpcError
-	if !errors.As(err, &resp) {
-		return err
-	}
-	has := func(texts ...string) bool {
-		return slices.ContainsFunc(texts, func(s string) bool {
-			return strings.Contains(strings.ToLower(resp.Message), s)
-		})
-	}
-	switch {
-	case has("already known", "known transaction", "already imported", "already exists"):
-		return nil
-	case has("nonce too low", "oldnonce", "old nonce"):
-		return fmt.Errorf("%w: %w", ErrNonceUsed, err)
-	case has("underpriced", "replacementnotallowed", "fee too low to replace", "gas price too low to replace"):
-		return fmt.Errorf("%w: %w", errUnderpriced, err)
-	}
-	return err
+	return exposed, errors.Join(problems...)
 }
 
 // estimateGas returns a gas limit for a transaction, with a 10% margin. It returns a [RevertError] if the transaction

@@ -9,46 +9,18 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/ethwire"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // maxResponseBytes is the maximum size of a provider's response, in bytes. A bridge log takes about 700 bytes.
 const maxResponseBytes = 8 << 20
-
-var errTooLarge = fmt.Errorf("response exceeds %d bytes", maxResponseBytes)
-
-// errNull is returned when the provider responds with null, because it does not know the requested block or receipt.
-var errNull = errors.New("JSON-RPC result is null")
-
-// RevertError is returned when the contract reverts a call.
-type RevertError struct {
-	// Reason is the name of the contract's custom error or, if that is unknown, the provider's error message.
-	Reason string
-}
-
-func (e *RevertError) Error() string { return "refused by the contract: " + e.Reason }
-
-// rpcError is an error that the provider returned.
-type rpcError struct {
-	Code    int             `json:"code"`
-	Message string          `json:"message"`
-	Data    json.RawMessage `json:"data"`
-}
-
-func (e *rpcError) Error() string {
-	const most = 200 // the provider controls the message, so truncate it
-	message := e.Message
-	if len(message) > most {
-		message = message[:most] + "…"
-	}
-	return fmt.Sprintf("%q (%d)", message, e.Code)
-}
 
 // provider is a JSON-RPC server.
 type provider struct {
@@ -58,8 +30,10 @@ type provider struct {
 	checked atomic.Bool // its chain id has been verified
 	ids     atomic.Uint64
 
-	mu   sync.Mutex
-	span uint64 // current block range of an eth_getLogs request
+	span logSpan
+
+	searchMu sync.Mutex
+	search   eventSearch
 }
 
 // checkChainID verifies that the provider serves the expected chain id. A successful check is not repeated.
@@ -78,10 +52,24 @@ func (p *provider) checkChainID(ctx context.Context, want uint64) error {
 	return nil
 }
 
-// call sends a JSON-RPC request and decodes its result. It returns a [RevertError] if a contract call reverted, and
-// an *rpcError for any other error that the provider reports. Errors never include the URL, which may contain an API
-// key.
+// call is like [provider.callOnce], but repeats a request whose failure proves nothing, within a bound.
 func (p *provider) call(ctx context.Context, result any, method string, params ...any) error {
+	var budget retryBudget
+	for {
+		err := p.callOnce(ctx, result, method, params...)
+		if err == nil {
+			return nil
+		}
+		if pause, retry := budget.next(err); !retry || !wait.Sleep(ctx, pause) {
+			return err
+		}
+	}
+}
+
+// callOnce sends a JSON-RPC request and decodes its result. It returns a [RevertError] if a contract call reverted, and
+// an [rpcError] for any other error that the provider reports. Errors never include the URL, which may contain an API
+// key.
+func (p *provider) callOnce(ctx context.Context, result any, method string, params ...any) error {
 	if err := p.request(ctx, result, method, params); err != nil {
 		return fmt.Errorf("%s: %w", method, err)
 	}
@@ -118,7 +106,9 @@ func (p *provider) request(ctx context.Context, result any, method string, param
 	}
 	err = decodeResponse(text, resp.StatusCode, id, result)
 	if refusal, ok := errors.AsType[*rpcError](err); ok {
-		refusal.Message = hideAPIKey(refusal.Message, req.URL)
+		seconds, _ := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 31)
+		refusal.Message, refusal.retryAfter = hideAPIKey(refusal.Message, req.URL), time.Duration(seconds)*time.Second
+		return refusal.classify(resp.StatusCode)
 	}
 	return err
 }
@@ -145,11 +135,13 @@ func decodeResponse(text []byte, status int, id uint64, result any) error {
 		Result json.RawMessage `json:"result"`
 		Error  *rpcError       `json:"error"`
 	}
-	if err := json.Unmarshal(text, &a); err != nil {
+	switch err := json.Unmarshal(text, &a); {
+	case err == nil && a.Error != nil:
+		return a.Error
+	case status >= http.StatusBadRequest:
+		return &rpcError{Code: status, Message: "HTTP " + http.StatusText(status)}
+	case err != nil:
 		return fmt.Errorf("response is not JSON-RPC (HTTP status %d)", status)
-	}
-	if a.Error != nil {
-		return asRevertError(a.Error)
 	}
 	if string(a.ID) != fmt.Sprint(id) {
 		return errors.New("response id does not match the request")
@@ -164,21 +156,6 @@ func decodeResponse(text []byte, status int, id uint64, result any) error {
 		return fmt.Errorf("malformed result: %w", err)
 	}
 	return nil
-}
-
-// asRevertError converts e to a [RevertError] if it reports a reverted contract call, and otherwise returns e
-// unchanged.
-func asRevertError(e *rpcError) error {
-	var returned ethwire.Data
-	if json.Unmarshal(e.Data, &returned) == nil {
-		if reason := contract.RevertReason(returned); reason != "" {
-			return &RevertError{Reason: reason}
-		}
-	}
-	if e.Code == 3 || strings.Contains(e.Message, "execution reverted") {
-		return &RevertError{Reason: e.Error()}
-	}
-	return e
 }
 
 // withoutURL removes the URL that net/http puts into its errors.

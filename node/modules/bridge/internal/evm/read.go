@@ -149,29 +149,55 @@ type Holdings struct {
 	// Events is the id of the latest event, and History is the running hash up to that event.
 	Events  uint64
 	History [32]byte
-	// Amounts contains the contract's balance of each token. A token whose balanceOf call fails is omitted and so
-	// counts as 0, because one broken token must not prevent an audit of the other assets.
+	// Amounts contains the contract's balance of each token that reports one.
 	Amounts map[ethsig.Address]chain.Amount
+	// Unreadable contains the error for each other token. One broken token must not prevent an audit of the rest.
+	Unreadable map[ethsig.Address]error
 }
 
 // Holdings reads the contract's balances and event history, all at the same block. Together with the events up to
-// [Holdings.Events], they show whether the baton chain's assets are backed.
+// [Holdings.Events], they show whether the baton chain's assets are backed. If no provider can read all balances, it
+// returns the most complete result.
 func (c *Client) Holdings(ctx context.Context, tokens []ethsig.Address) (*Holdings, error) {
-	return query(ctx, c, func(p *provider) (*Holdings, error) {
-		head, err := p.finalBlock(ctx, finality{tag: latest})
+	var best *Holdings
+	err := c.tryProviders(ctx, func(p *provider) error {
+		h, err := p.holdings(ctx, c.config.Contract, tokens)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		all, err := c.history(ctx, p, math.MaxUint64, head)
-		h := &Holdings{Block: head, Events: all.Events, History: all.Hash, Amounts: map[ethsig.Address]chain.Amount{}}
-		for i := 0; i < len(tokens) && err == nil; i++ {
-			amount, failed := p.balance(ctx, tokens[i], c.config.Contract, ethwire.Quantity(head))
-			if failed == nil {
-				h.Amounts[tokens[i]] = amount
-			} else if tokens[i].IsZero() || ctx.Err() != nil {
-				err = failed
-			}
+		if best == nil || len(h.Unreadable) < len(best.Unreadable) {
+			best = h
 		}
-		return h, err
+		if len(h.Unreadable) > 0 {
+			return errors.New("a balance is unreadable")
+		}
+		return nil
 	})
+	if best == nil {
+		return nil, err
+	}
+	return best, nil
+}
+
+func (p *provider) holdings(ctx context.Context, bridge ethsig.Address, tokens []ethsig.Address) (*Holdings, error) {
+	head, err := p.finalBlock(ctx, finality{tag: latest})
+	if err != nil {
+		return nil, err
+	}
+	all, err := p.history(ctx, bridge, math.MaxUint64, head)
+	if err != nil {
+		return nil, err
+	}
+	h := &Holdings{
+		Block: head, Events: all.Events, History: all.Hash,
+		Amounts: map[ethsig.Address]chain.Amount{}, Unreadable: map[ethsig.Address]error{},
+	}
+	for _, token := range tokens {
+		if amount, err := p.balance(ctx, token, bridge, ethwire.Quantity(head)); err == nil {
+			h.Amounts[token] = amount
+		} else {
+			h.Unreadable[token] = err
+		}
+	}
+	return h, nil
 }

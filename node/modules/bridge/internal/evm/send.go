@@ -2,18 +2,13 @@ package evm
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/big"
-	"slices"
-	"time"
 
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/ethsig"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/contract"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/ethwire"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
-	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // Relay submits the signed contract call with the given payout id, and returns the transaction hash. It does not wait
@@ -27,16 +22,19 @@ func (c *Client) Relay(ctx context.Context, payout ledger.PayoutID, call []byte)
 	if !contract.IsWithdraw(call, payout) {
 		return "", fmt.Errorf("call data is not a payment with payout ID %s", payout)
 	}
-	hash, err := c.sendOrResend(ctx, txPurpose{payout: payout}, &c.config.Contract, nil, call)
+	t, err := c.sendOrResend(ctx, txPurpose{payout: payout}, &c.config.Contract, nil, call)
 	if err != nil {
 		return "", err
 	}
-	return hash.String(), nil
+	if hashes := c.outbox.state(t).hashes; len(hashes) > 0 {
+		tx = hashes[len(hashes)-1].String()
+	}
+	return tx, nil
 }
 
 // Deposit deposits a token, or Ether if token is the zero address, from the address of [Config.Key] to an account on
 // the baton chain, and waits until the transaction is mined. For a token, it first sends an ERC-20 approval for the
-// amount.
+// amount. The deposit may have been made only if the error is an [UnknownOutcomeError].
 func (c *Client) Deposit(ctx context.Context, account chain.PublicKey, token ethsig.Address,
 	amount chain.Amount,
 ) (tx string, err error) {
@@ -44,7 +42,7 @@ func (c *Client) Deposit(ctx context.Context, account chain.PublicKey, token eth
 	if token.IsZero() {
 		value = amount.Big()
 	} else if _, err := c.sendAndWait(ctx, &token, nil, contract.EncodeApprove(c.config.Contract, amount)); err != nil {
-		return "", fmt.Errorf("approve: %w", err)
+		return "", fmt.Errorf("nothing was deposited, because the token's approval failed: %s", err.Error())
 	}
 	return txHashOf(c.sendAndWait(ctx, &c.config.Contract, value, contract.EncodeDeposit(account, token, amount)))
 }
@@ -61,77 +59,4 @@ func txHashOf(r *receipt, err error) (string, error) {
 func (c *Client) SendEther(ctx context.Context, to ethsig.Address, amount chain.Amount) error {
 	_, err := c.sendAndWait(ctx, &to, amount.Big(), nil)
 	return err
-}
-
-type receipt struct {
-	Status          ethwire.Quantity `json:"status"`
-	TransactionHash ethwire.Hash     `json:"transactionHash"`
-	BlockNumber     ethwire.Quantity `json:"blockNumber"`
-	ContractAddress *ethsig.Address  `json:"contractAddress"`
-}
-
-// receiptTimeout is how long we allow for a receipt to reach all providers. If a transaction's nonce is used but no
-// receipt appears within this time, we assume that a different transaction used the nonce.
-const receiptTimeout = 3 * time.Second
-
-// sendAndWait sends a transaction and waits until it is mined.
-func (c *Client) sendAndWait(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (*receipt, error) {
-	t := txPurpose{call: c.calls.Add(1)}
-	var hashes []ethwire.Hash // each fee increase changes the hash
-	var used time.Time        // when the first send failed with ErrNonceUsed
-	for {
-		var hash ethwire.Hash
-		var err error
-		if !used.IsZero() && time.Since(used) > receiptTimeout {
-			hashes, used = nil, time.Time{} // start over with a new nonce
-		}
-		first := len(hashes) == 0
-		switch {
-		case first:
-			hash, err = c.sendOrResend(ctx, t, to, value, data)
-		case used.IsZero():
-			if err = c.refreshNoncesAndFees(ctx); err == nil {
-				hash, _, err = c.resendStalled(ctx, t)
-			}
-		}
-		if hash != (ethwire.Hash{}) && !slices.Contains(hashes, hash) {
-			hashes = append(hashes, hash)
-		}
-		// Look for a receipt even after an error, because the transaction may have been mined in the meantime.
-		for _, h := range hashes {
-			r, err := c.receipt(ctx, h)
-			if err == nil && r != nil {
-				if r.Status != 1 {
-					return nil, &RevertError{Reason: "transaction " + h.String() + " failed"}
-				}
-				return r, nil
-			}
-		}
-		// Once the transaction has been sent, give up only if a provider explicitly rejects it. After any other error,
-		// the provider may still have received it.
-		var rejected *rpcError
-		switch {
-		case err == nil || errors.Is(err, ErrEarlierRun):
-		case errors.Is(err, ErrNonceUsed):
-			// Our own transaction may have used the nonce, if a provider accepted it but the response was lost.
-			if first {
-				used = time.Now()
-			}
-		case len(hashes) == 0 || errors.As(err, &rejected):
-			return nil, err
-		}
-		if !wait.Sleep(ctx, 100*time.Millisecond) {
-			return nil, errors.Join(ctx.Err(), err)
-		}
-	}
-}
-
-// receipt returns a transaction's receipt, or nil if the transaction has not been mined.
-func (c *Client) receipt(ctx context.Context, hash ethwire.Hash) (*receipt, error) {
-	var r receipt
-	err := c.tryProviders(ctx, func(p *provider) error { return p.call(ctx, &r, "eth_getTransactionReceipt", hash) })
-	if errors.Is(err, errNull) {
-		return nil, nil
-	}
-	return &r, err
 }

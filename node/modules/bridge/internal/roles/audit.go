@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/big"
 	"slices"
+	"strings"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -24,20 +25,37 @@ type Audit struct {
 	Executed uint64         `json:"executed"`
 	Events   uint64         `json:"events"`
 	Assets   []AuditedAsset `json:"assets"`
-	// Backed is true if the contract holds enough of every asset.
-	Backed bool `json:"backed"`
+	// Backed is false if the contract holds too little of some asset. It is nil if that is unknown, because the other
+	// assets are backed and a token's balance is unreadable.
+	Backed *bool `json:"backed"`
+}
+
+// Err returns [ErrShortfall] if an asset is not backed, another error if a balance is unknown, and otherwise nil.
+func (a *Audit) Err() error {
+	var unknown []error
+	for _, x := range a.Assets {
+		if strings.HasPrefix(x.Surplus, "-") {
+			return ErrShortfall
+		}
+		if x.Unreadable != "" {
+			unknown = append(unknown, fmt.Errorf("the contract's balance of %s is unknown: %s", x.Asset, x.Unreadable))
+		}
+	}
+	return errors.Join(unknown...)
 }
 
 // AuditedAsset contains the audited totals for one asset, as decimal strings.
 type AuditedAsset struct {
 	Asset string `json:"asset"`
-	// Held is the contract's balance. It is 0 if the token fails to report a balance.
-	Held string `json:"held"`
+	// Held is the contract's balance. It is empty if the balance is unreadable, and so is Surplus.
+	Held string `json:"held,omitempty"`
 	// Owed is the sum of all account balances and open withdrawals, adjusted for deposits and payments that the
 	// contract has recorded but the chain has not yet executed.
 	Owed string `json:"owed"`
 	// Surplus is Held minus Owed. It is negative after a loss.
-	Surplus string `json:"surplus"`
+	Surplus string `json:"surplus,omitempty"`
+	// Unreadable says why the balance could not be read.
+	Unreadable string `json:"unreadable,omitempty"`
 }
 
 // AuditedNode provides the chain's side of an audit. [client.Client] implements it.
@@ -116,12 +134,19 @@ func (l *eventBacklog) audit(ctx context.Context, b *api.Bridge, contract Contra
 			}
 		}
 	}
-	out := &Audit{Bridge: b.Name, Executed: b.Events, Events: held.Events, Backed: true}
+	out := &Audit{Bridge: b.Name, Executed: b.Events, Events: held.Events}
 	for i, a := range b.Assets {
-		amount := held.Amounts[tokens[i]]
-		surplus := new(big.Int).Sub(amount.Big(), owed[i])
-		out.Assets = append(out.Assets, AuditedAsset{a.Asset, amount.String(), owed[i].String(), surplus.String()})
-		out.Backed = out.Backed && surplus.Sign() >= 0
+		x := AuditedAsset{Asset: a.Asset, Owed: owed[i].String()}
+		if err := held.Unreadable[tokens[i]]; err != nil {
+			x.Unreadable = err.Error()
+		} else {
+			amount := held.Amounts[tokens[i]]
+			x.Held, x.Surplus = amount.String(), new(big.Int).Sub(amount.Big(), owed[i]).String()
+		}
+		out.Assets = append(out.Assets, x)
+	}
+	if err := out.Err(); err == nil || errors.Is(err, ErrShortfall) {
+		out.Backed = new(err == nil)
 	}
 	return out, nil
 }

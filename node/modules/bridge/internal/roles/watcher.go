@@ -66,7 +66,7 @@ func (w *watcher) readGuard(ctx context.Context) error {
 }
 
 // maybeAudit runs an audit if one is due. It returns [ErrShortfall] if the latest audit found that the contract
-// holds less than it owes (PROTOCOL B22).
+// holds less than it owes (PROTOCOL B22), and another error if a balance was unreadable.
 func (w *watcher) maybeAudit(ctx context.Context, b *ledger.Bridge, st *ledger.State) error {
 	if time.Since(w.auditedAt) >= pollsPerAudit*w.link.Poll {
 		described, err := toAPIBridge(st, b)
@@ -92,8 +92,8 @@ func (w *watcher) maybeAudit(ctx context.Context, b *ledger.Bridge, st *ledger.S
 		w.audit.Store(a)
 		w.auditedAt = time.Now()
 	}
-	if a := w.audit.Load(); a != nil && !a.Backed {
-		return ErrShortfall
+	if a := w.audit.Load(); a != nil {
+		return a.Err()
 	}
 	return nil
 }
@@ -102,9 +102,10 @@ func (w *watcher) maybeAudit(ctx context.Context, b *ledger.Bridge, st *ledger.S
 func (w *watcher) collectMetrics(gauge func(name, help string, v float64, bridge string, labels ...string)) {
 	if a := w.audit.Load(); a != nil {
 		for _, x := range a.Assets {
-			surplus, _ := strconv.ParseFloat(x.Surplus, 64)
-			gauge("bridge_surplus", "What the contract holds, minus what it owes.", surplus, w.link.Name,
-				"asset", x.Asset)
+			if surplus, err := strconv.ParseFloat(x.Surplus, 64); err == nil { // an unreadable token has none
+				gauge("bridge_surplus", "What the contract holds, minus what it owes.", surplus, w.link.Name,
+					"asset", x.Asset)
+			}
 		}
 	}
 	g := w.guard.Load()

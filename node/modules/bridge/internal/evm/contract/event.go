@@ -10,6 +10,9 @@ import (
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 )
 
+// BlockNumberProbe is EVM code that returns the block number: NUMBER, PUSH1 0, MSTORE, PUSH1 32, PUSH1 0, RETURN.
+const BlockNumberProbe = "\x43\x60\x00\x52\x60\x20\x60\x00\xf3"
+
 // errBadLog is returned for a log that the contract cannot have written.
 var errBadLog = errors.New("not a valid bridge contract log")
 
@@ -34,6 +37,9 @@ func EventTopics(first, last uint64) Topics {
 	}
 	return Topics{{topicDeposit, topicDone, topicConfigured}, ids}
 }
+
+// EventID returns the id of the event in a log that matches [EventTopics].
+func EventID(l *ethwire.Log) uint64 { return (&Words{Data: l.Topics[1][:]}).Uint(0) }
 
 // PendingCallTopics returns a filter for the logs that [PendingCalls.Apply] needs.
 func PendingCallTopics() Topics {
