@@ -3,6 +3,7 @@ package evmtest
 import (
 	"context"
 	"errors"
+	"net/http/httptest"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/localnet"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/bridgecluster"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/bridgeload"
+	"github.com/baton-ha/baton/node/modules/bridge/internal/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/evm"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/roles"
 )
@@ -27,7 +29,8 @@ const (
 )
 
 // Users deposit and withdraw on go-ethereum while the leader, a listener, an approver and a submitter are killed in
-// turn. Every amount must arrive exactly once, and the contract must back all funds on the chain.
+// turn, and their provider fails at random. Every amount must arrive exactly once, and the contract must back all funds
+// on the chain.
 func TestFundsMoveWhileNodesAreKilled(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
@@ -71,8 +74,14 @@ func startBridgedCluster(l *lab, binary string) *bridgedCluster {
 	c.watcher = c.Watch(pollInterval, 2*time.Second)
 	l.Cleanup(c.watcher.Close)
 
+	plan := devchain.QuickNode()
+	plan.Burst, plan.PerSecond = 500, 500 // all nodes and users share it, and poll twenty times faster than usual
+	provider := httptest.NewServer(devchain.NewProvider(l.node, devchain.ProviderConfig{
+		Plan: plan, Dialect: devchain.Erigon(), FailureRate: 0.03,
+	}))
+	l.Cleanup(provider.Close)
 	link := config.Bridge{
-		RPC: []string{l.node.URL}, Poll: settings.Duration(100 * time.Millisecond),
+		RPC: []string{provider.URL}, Poll: settings.Duration(100 * time.Millisecond),
 		ResendAfter: settings.Duration(3 * time.Second),
 	}
 	deployed, _, err := bridgecluster.Add(ctx, c.Cluster, program, []string{binary}, link, gas)
@@ -181,6 +190,9 @@ func (c *bridgedCluster) awaitAudit(
 	defer processors.Close()
 	err = localnet.Await(ctx, waitLimit, what, func() (_ bool, err error) {
 		audit, err = roles.NewAudit(ctx, processors, bridgecluster.Name, c.contract)
+		if err == nil && errors.Is(audit.Err(), roles.ErrShortfall) {
+			c.lab.Errorf("the audit reports a theft: %+v", audit)
+		}
 		return err == nil && ready(audit), err
 	})
 	return audit, err
