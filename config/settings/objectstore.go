@@ -20,7 +20,7 @@ type ObjectStore struct {
 	// Endpoint is the URL of the service, such as https://s3.example.com:9000. If the scheme is omitted, https is
 	// assumed. If Endpoint is empty, Amazon's endpoint for the region is used.
 	Endpoint string
-	// Region is the region of the bucket. The default is us-east-1.
+	// Region is the region of the bucket. The default is the region in an Amazon Endpoint, or else us-east-1.
 	Region string
 	// AccessKey, SecretKey and SessionToken are the credentials. Without an AccessKey they are read from the standard
 	// AWS environment variables, then from the shared credentials file.

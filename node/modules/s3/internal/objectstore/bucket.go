@@ -3,7 +3,6 @@ package objectstore
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 
@@ -13,7 +12,7 @@ import (
 )
 
 const (
-	// partBytes is the part size for multipart uploads, and therefore the memory that one upload needs.
+	// partBytes is the part size for multipart uploads, and therefore bounds the memory that one upload needs.
 	partBytes = 16 << 20
 	// maxNames is the maximum number of entries that List accepts in one directory.
 	maxNames = 1 << 20
@@ -23,7 +22,7 @@ const (
 type Bucket struct {
 	api            *minio.Core
 	bucket, prefix string
-	partBytes      uint64
+	partBytes      int64
 }
 
 // Open returns the Bucket for a URL of the form s3://BUCKET/PREFIX. It does not contact the object store.
@@ -54,13 +53,12 @@ func open(url string, o Options, transport http.RoundTripper, partBytes int64) (
 		host, lookup = service, minio.BucketLookupDNS
 	}
 	api, err := minio.NewCore(host, &minio.Options{
-		Creds: creds, Secure: secure, Region: o.region(), Transport: transport, BucketLookup: lookup,
-		UploadLimits: &minio.UploadLimits{MinPartSize: min(partBytes, 5<<20)},
+		Creds: creds, Secure: secure, Region: o.regionOf(host), Transport: transport, BucketLookup: lookup,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("object store %s: %w", host, err)
 	}
-	return &Bucket{api: api, bucket: bucket, prefix: prefix, partBytes: uint64(partBytes)}, nil
+	return &Bucket{api: api, bucket: bucket, prefix: prefix, partBytes: partBytes}, nil
 }
 
 // List implements backup.Store.
@@ -69,7 +67,8 @@ func (b *Bucket) List(ctx context.Context, dir string) (names []string, err erro
 	if dir != "" {
 		prefix += dir + "/"
 	}
-	for o := range b.api.ListObjectsIter(ctx, b.bucket, minio.ListObjectsOptions{Prefix: prefix}) {
+	options := minio.ListObjectsOptions{Prefix: prefix, FetchOwner: new(false)}
+	for o := range b.api.ListObjectsIter(ctx, b.bucket, options) {
 		if o.Err != nil {
 			return nil, fmt.Errorf("list s3://%s/%s: %w", b.bucket, prefix, o.Err)
 		}
@@ -83,26 +82,11 @@ func (b *Bucket) List(ctx context.Context, dir string) (names []string, err erro
 	return names, ctx.Err()
 }
 
-// Put implements backup.Store. It buffers one part at a time in memory.
-func (b *Bucket) Put(ctx context.Context, name string, r io.Reader) error {
-	_, err := b.api.Client.PutObject(ctx, b.bucket, b.prefix+name, uploadReader{r}, -1,
-		minio.PutObjectOptions{PartSize: b.partBytes, SendContentMd5: true})
-	return err
-}
-
 // Delete implements backup.Store.
 func (b *Bucket) Delete(ctx context.Context, name string) error {
-	return b.api.RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{})
-}
-
-// uploadReader wraps every error from its reader except io.EOF. PutObject treats an unwrapped io.ErrUnexpectedEOF as
-// the end of the data, and would store a truncated object.
-type uploadReader struct{ io.Reader }
-
-func (s uploadReader) Read(p []byte) (int, error) {
-	n, err := s.Reader.Read(p)
-	if err != nil && err != io.EOF { //nolint:errorlint // a wrapped io.EOF is an error
-		err = fmt.Errorf("read the data to store: %w", err)
+	err := b.api.RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{})
+	if minio.ToErrorResponse(err).Code == minio.NoSuchKey { // unlike Amazon, Google reports a repeated deletion
+		return nil
 	}
-	return n, err
+	return err
 }

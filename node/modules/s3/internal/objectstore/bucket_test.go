@@ -74,7 +74,7 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	body, err := io.ReadAll(r.Body)
 	sum := md5.Sum(body)
-	if want := r.Header.Get("Content-Md5"); err != nil || what == "part" &&
+	if want := r.Header.Get("Content-Md5"); err != nil || r.Method == http.MethodPut &&
 		want != base64.StdEncoding.EncodeToString(sum[:]) {
 		respond(w, http.StatusBadRequest, "BadDigest")
 		return
@@ -88,6 +88,16 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.list(w, q.Get("prefix"), max(q.Get("start-after"), q.Get("continuation-token")))
 	case http.MethodGet, http.MethodHead:
 		s.get(w, r, key)
+	case http.MethodPut:
+		s.objects[key] = body
+		w.Header().Set("ETag", etag(body))
+	case http.MethodDelete:
+		if _, ok := s.objects[key]; !ok {
+			respond(w, http.StatusNotFound, "NoSuchKey") // as Google does
+			return
+		}
+		delete(s.objects, key)
+		w.WriteHeader(http.StatusNoContent)
 	case "begin":
 		s.parts[key] = map[int][]byte{}
 		_, _ = fmt.Fprintf(w,

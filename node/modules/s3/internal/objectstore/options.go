@@ -3,8 +3,10 @@ package objectstore
 import (
 	"cmp"
 	"errors"
+	"net/url"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"github.com/baton-ha/baton/config/settings"
 )
@@ -17,10 +19,10 @@ type Options settings.ObjectStore
 // host returns the endpoint without its scheme, and whether TLS is used.
 func (o *Options) host() (string, bool, error) {
 	if o.Endpoint == "" {
-		if o.region() == defaultRegion {
+		if cmp.Or(o.Region, defaultRegion) == defaultRegion {
 			return "s3.amazonaws.com", true, nil
 		}
-		return "s3." + o.region() + ".amazonaws.com", true, nil
+		return "s3." + o.Region + ".amazonaws.com", true, nil
 	}
 	u, err := settings.ParseEndpoint(o.Endpoint)
 	if err != nil {
@@ -29,7 +31,11 @@ func (o *Options) host() (string, bool, error) {
 	return u.Host, u.Scheme == "https", nil
 }
 
-func (o *Options) region() string { return cmp.Or(o.Region, defaultRegion) }
+// regionOf returns the configured region, or else the region in an Amazon host such as s3.eu-west-1.amazonaws.com. The
+// client library rebuilds such a host from the region.
+func (o *Options) regionOf(host string) string {
+	return cmp.Or(o.Region, s3utils.GetRegionFromURL(url.URL{Host: host}), defaultRegion)
+}
 
 // errNoCredentials is returned when no credentials are configured.
 var errNoCredentials = errors.New(
