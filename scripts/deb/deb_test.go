@@ -61,6 +61,20 @@ func mustHave(t *testing.T, text string, parts ...string) {
 	}
 }
 
+func TestVersionsSortInOrder(t *testing.T) {
+	requireTools(t, "dpkg")
+	previous := "0"
+	for _, version := range []string{
+		"v0.9.0", "v0.9.0-3-g0123456789ab", "v0.9.0-12-g0123456789ab-dirty", "v0.9.1", "v0.9.1-dirty", "v1.0.0-0.3.7", "v1.0.0-RC1",
+		"1.0.0-alpha", "v1.0.0-beta.1", "v1.0.0-beta.1-2-g0123456789ab", "v1.0.0-beta.2", "v1.0.0-dev", "v1.0.0-pre-test",
+		"v1.0.0-rc.1", "v1.0.0", "v1.0.0+build-7", "v1.0.1-alpha",
+	} {
+		next := strings.TrimSpace(output(t, "./version.sh", version))
+		output(t, "dpkg", "--compare-versions", previous, "lt", next)
+		previous = next
+	}
+}
+
 // checkPackage checks that a package contains all the expected files, and no files that belong to the operator.
 func checkPackage(t *testing.T, deb, name, arch string) {
 	t.Helper()
