@@ -83,6 +83,7 @@ func newRunCmd(p *cmdutil.Program) *cobra.Command {
 				}
 			}
 			defer parent.NotifyExiting() //nolint:errcheck // a supervisor that is gone restarts nothing
+			parent.NotifyStarting()
 			if !debugger {
 				if err := disableCoreDumps(); err != nil {
 					return err
@@ -98,7 +99,9 @@ func newRunCmd(p *cmdutil.Program) *cobra.Command {
 			cmd.SetContext(parent.Context(cmd.Context()))
 			for err == nil && cmd.Context().Err() == nil {
 				if err = runNode(p, cmd, file, n, parent, traceFile, hangups); errors.Is(err, recovery.ErrHalted) {
+					parent.NotifyStarting()
 					n, err = runHaltedNode(p, cmd, file, parent)
+					parent.NotifyStarting()
 				}
 			}
 			return err

@@ -44,6 +44,7 @@
 //
 // # systemd
 //
-// With Type=notify, the supervisor is the main process. It relays READY=1, STOPPING=1 and, as long as the node's owner
-// loop is running, WATCHDOG=1. Without a supervisor, a Parent sends the same notifications directly.
+// With Type=notify, the supervisor is the main process. It relays READY=1, STOPPING=1 and, as long as the worker is
+// starting or the node's owner loop is running, WATCHDOG=1. Without a supervisor, a Parent sends the same notifications
+// directly.
 package supervise

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sys/unix"
@@ -28,6 +29,7 @@ type Parent struct {
 	poison     *poisonTable // nil without a supervisor
 	slots      chan int     // the free indexes of poison.running
 	restarting atomic.Bool
+	starting   atomic.Bool
 
 	mu      sync.Mutex
 	out     io.Writer          // nil without a supervisor
@@ -152,7 +154,10 @@ func (p *Parent) SetNoticeTargets(addrs []string) error {
 }
 
 // NotifyReady reports that the node is serving requests.
-func (p *Parent) NotifyReady() error { return p.send(message{Ready: true}) }
+func (p *Parent) NotifyReady() error {
+	p.starting.Store(false)
+	return p.send(message{Ready: true})
+}
 
 // SetStatus sets the status line that `systemctl status` shows. The text is sanitized, because it may come from other
 // machines.
@@ -169,7 +174,26 @@ func (p *Parent) NotifyStopping() error { return p.send(message{Stopping: true})
 
 // NotifyExiting announces that the worker is about to exit deliberately. The supervisor treats any unannounced exit as
 // a crash, because the application may also call os.Exit.
-func (p *Parent) NotifyExiting() error { return p.send(message{Exiting: true}) }
+func (p *Parent) NotifyExiting() error {
+	p.starting.Store(false)
+	return p.send(message{Exiting: true})
+}
+
+// startPingInterval is how often a starting worker pings the watchdog.
+const startPingInterval = time.Second
+
+// NotifyStarting pings the watchdog until the worker is ready or exits. Opening the data can take arbitrarily long, and
+// the service manager allows for that only when it has started the service itself.
+func (p *Parent) NotifyStarting() {
+	if p.starting.Swap(true) {
+		return
+	}
+	go func() {
+		for p.starting.Load() && p.PingWatchdog() == nil {
+			time.Sleep(startPingInterval)
+		}
+	}()
+}
 
 // PingWatchdog reports that the node's owner loop is still making progress.
 func (p *Parent) PingWatchdog() error { return p.send(message{Heartbeat: true}) }
