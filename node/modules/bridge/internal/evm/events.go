@@ -1,6 +1,7 @@
 package evm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,14 +59,25 @@ func (c *Client) Events(ctx context.Context, after, start uint64, limit int) ([]
 	if err != nil || final < start {
 		return nil, err
 	}
-	return c.EventsUntil(ctx, after, start, final, limit)
+	return c.events(ctx, finalReader, after, start, final, limit)
 }
 
 // EventsUntil is like [Client.Events], but reads up to block end, whether or not that block is final.
 func (c *Client) EventsUntil(ctx context.Context, after, start, end uint64, limit int) ([]ledger.Event, error) {
+	return c.events(ctx, latestReader, after, start, end, limit)
+}
+
+// reader distinguishes the callers of a client that are at different points of the contract's history.
+type reader int
+
+const (
+	finalReader reader = iota
+	latestReader
+	readers
+)
+
+func (c *Client) events(ctx context.Context, r reader, after, start, end uint64, limit int) ([]ledger.Event, error) {
 	return query(ctx, c, func(p *provider) ([]ledger.Event, error) {
-		p.searchMu.Lock()
-		defer p.searchMu.Unlock()
 		q := eventQuery{contract: c.config.Contract, after: after, start: start, end: end}
 		last, err := p.history(ctx, q.contract, math.MaxUint64, end)
 		if err != nil || last.Events <= after {
@@ -81,16 +93,19 @@ func (c *Client) EventsUntil(ctx context.Context, after, start, end uint64, limi
 		if err != nil {
 			return nil, err
 		}
-		return p.verifiedEvents(ctx, q, known, last)
+		search := cmp.Or(p.searches[r].Swap(nil), &eventSearch{})
+		defer p.searches[r].Store(search)
+		return search.verifiedEvents(ctx, p, q, known, last)
 	})
 }
 
 // verifiedEvents returns the events for q, which must lead from one history to the other. If they do not, it discards
 // the search. A reorg may have outdated what an earlier call has found, so it then searches once more.
-func (p *provider) verifiedEvents(ctx context.Context, q eventQuery, from, to History) ([]ledger.Event, error) {
+func (s *eventSearch) verifiedEvents(ctx context.Context, p *provider, q eventQuery, from, to History,
+) ([]ledger.Event, error) {
 	for {
-		fresh := p.search.scan == nil
-		logs, err := p.search.find(ctx, p, q)
+		fresh := s.scan == nil
+		logs, err := s.find(ctx, p, q)
 		if err == nil {
 			var events []ledger.Event
 			if events, err = decodeEvents(logs, from, to); err == nil {
@@ -99,7 +114,7 @@ func (p *provider) verifiedEvents(ctx context.Context, q eventQuery, from, to Hi
 		} else if !errors.Is(err, ErrNoLog) {
 			return nil, err
 		}
-		if p.search = (eventSearch{}); fresh {
+		if *s = (eventSearch{}); fresh {
 			return nil, err
 		}
 	}

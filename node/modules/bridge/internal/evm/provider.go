@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -31,9 +30,9 @@ type provider struct {
 	ids     atomic.Uint64
 
 	span logSpan
-
-	searchMu sync.Mutex
-	search   eventSearch
+	// searches contains the latest search of each reader. A call takes it out while it runs, so that a concurrent call
+	// starts its own instead of waiting.
+	searches [readers]atomic.Pointer[eventSearch]
 }
 
 // checkChainID verifies that the provider serves the expected chain id. A successful check is not repeated.
