@@ -58,3 +58,13 @@ func TestHostedStores(t *testing.T) {
 		}
 	}
 }
+
+func TestUploadBuffersOnePart(t *testing.T) {
+	const rest = 10
+	part := &partBuffer{source: bytes.NewReader(make([]byte, partBytes+rest)), size: partBytes}
+	for _, want := range []int{partBytes, rest, 0} {
+		if err := part.fill(); err != nil || part.data.Len() != want || part.data.Cap() > partBytes+smallBytes {
+			t.Errorf("%d bytes in a buffer of %d, %v; want %d bytes", part.data.Len(), part.data.Cap(), err, want)
+		}
+	}
+}

@@ -15,6 +15,8 @@ import (
 const (
 	// maxParts is the number of parts that a multipart upload may have.
 	maxParts = 10_000
+	// smallBytes is the size up to which an upload does not allocate a whole part.
+	smallBytes = 1 << 20
 	// abortTimeout limits the cleanup after a failed or canceled upload.
 	abortTimeout = 10 * time.Second
 )
@@ -74,7 +76,13 @@ type partBuffer struct {
 // fill replaces the buffer's data with the next part, which is short or empty only at the end of the stream.
 func (p *partBuffer) fill() error {
 	p.data.Reset()
-	if _, err := p.data.ReadFrom(io.LimitReader(p.source, p.size)); err != nil {
+	start := min(p.size, smallBytes)
+	n, err := p.data.ReadFrom(io.LimitReader(p.source, start))
+	if err == nil && n == start {
+		p.data.Grow(int(p.size-n) + bytes.MinRead) // on its own, the buffer would grow to twice the part's size
+		_, err = p.data.ReadFrom(io.LimitReader(p.source, p.size-n))
+	}
+	if err != nil {
 		return fmt.Errorf("read the data to store: %w", err)
 	}
 	return nil
