@@ -1,6 +1,7 @@
 package evm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,15 +32,23 @@ func (e *UnknownOutcomeError) Error() string {
 }
 
 type receipt struct {
-	Status          ethwire.Quantity `json:"status"`
-	TransactionHash ethwire.Hash     `json:"transactionHash"`
-	BlockNumber     ethwire.Quantity `json:"blockNumber"`
-	ContractAddress *ethsig.Address  `json:"contractAddress"`
+	Status          *ethwire.Quantity `json:"status"`
+	TransactionHash ethwire.Hash      `json:"transactionHash"`
+	BlockNumber     ethwire.Quantity  `json:"blockNumber"`
+	ContractAddress *ethsig.Address   `json:"contractAddress"`
+}
+
+// check returns an error if the receipt does not say whether the transaction has succeeded.
+func (r *receipt) check() error {
+	if r.Status == nil {
+		return errors.New("the receipt contains no status")
+	}
+	return nil
 }
 
 const (
-	// receiptTimeout is how long we allow for a receipt to reach all providers.
-	receiptTimeout = 3 * time.Second
+	// receiptTimeout is how long we allow for a receipt to reach all servers of a provider: two Ethereum blocks.
+	receiptTimeout = 24 * time.Second
 	// acceptTimeout is how long a transaction is resent although no provider confirms that it has arrived.
 	acceptTimeout = time.Minute
 
@@ -83,7 +92,7 @@ func (c *Client) awaitReceipt(ctx context.Context, t *transaction, last error) (
 		state := c.outbox.state(t)
 		r, err := c.findReceipt(ctx, state.hashes)
 		switch {
-		case r != nil && r.Status != 1:
+		case r != nil && *r.Status != 1:
 			return nil, &RevertError{Reason: "transaction " + r.TransactionHash.String() + " failed"}
 		case r != nil:
 			return r, nil
@@ -119,7 +128,8 @@ func (c *Client) findReceipt(ctx context.Context, hashes []ethwire.Hash) (_ *rec
 	for _, hash := range hashes {
 		var r receipt
 		err := c.tryProviders(ctx, func(p *provider) error {
-			return p.callOnce(ctx, &r, "eth_getTransactionReceipt", hash)
+			r = receipt{}
+			return cmp.Or(p.callOnce(ctx, &r, "eth_getTransactionReceipt", hash), r.check())
 		})
 		if err == nil {
 			r.TransactionHash = hash

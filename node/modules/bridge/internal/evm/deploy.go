@@ -77,7 +77,10 @@ func (c *Client) FindDeployment(ctx context.Context, tx ethwire.Hash, sets ledge
 		} else if err != nil {
 			return Deployment{}, fmt.Errorf("read transaction %s: %w", tx, err)
 		}
-		if r.Status != 1 || r.ContractAddress == nil {
+		if err := r.check(); err != nil {
+			return Deployment{}, fmt.Errorf("read transaction %s: %w", tx, err)
+		}
+		if *r.Status != 1 || r.ContractAddress == nil {
 			return Deployment{}, fmt.Errorf("transaction %s did not create a contract", tx)
 		}
 		if !bytes.Equal(sent.Input, contract.EncodeDeploy(c.config.Chain, &sets)) {

@@ -46,6 +46,7 @@ type eventScan struct {
 	total       uint64 // the number of events when the scan started
 	found       uint64 // the number of logs found
 	latestBlock uint64 // the block of the latest log found, or 0
+	origin      uint64 // the block at which a forward scan started, or 0
 	succeeded   bool
 
 	top, checkDepth uint64 // a backward scan starts at block top, and checks for gaps again at this depth
@@ -84,16 +85,17 @@ func (s *eventScan) isSearchingFor(id uint64) bool {
 // newScan returns a scan for the events of q from id first.
 func (s *eventSearch) newScan(q eventQuery, first uint64) *eventScan {
 	scan := &eventScan{
-		logScan: logScan{
-			address: q.contract, topics: contract.EventTopics(first, q.last), from: q.start, end: q.end + 1,
-		},
-		first: first, last: q.last, total: q.total, top: q.end, checkDepth: firstCheckDepth,
+		logScan: logScan{address: q.contract, topics: contract.EventTopics(first, q.last), end: q.end + 1},
+		first:   first, last: q.last, total: q.total, top: q.end, checkDepth: firstCheckDepth,
 	}
-	if old := s.scan; old != nil && old.latestBlock > 0 && old.last < first && first <= old.total {
-		scan.from = old.latestBlock
-	} else {
-		scan.backward = true
+	switch old := s.scan; {
+	case old == nil || first < old.first || first > old.total:
+	case old.last < first && old.latestBlock > 0:
+		scan.origin = old.latestBlock
+	default: // the same batch is read again, or the old scan has found nothing
+		scan.origin = old.origin
 	}
+	scan.from, scan.backward = max(q.start, scan.origin), scan.origin == 0
 	return scan
 }
 

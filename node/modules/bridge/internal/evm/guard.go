@@ -69,7 +69,7 @@ func (c *Client) PendingCalls(ctx context.Context) (contract.PendingCalls, error
 		scan := logScan{address: c.config.Contract, topics: contract.PendingCallTopics(), from: from, end: head + 1}
 		for err == nil && !scan.done() {
 			var logs []ethwire.Log
-			logs, err = scan.next(ctx, p)
+			logs, err = scan.nextPatiently(ctx, p)
 			for i := 0; i < len(logs) && err == nil; i++ {
 				err = w.Apply(&logs[i])
 			}

@@ -146,6 +146,30 @@ func TestCatchUpOnAFreePlan(t *testing.T) {
 	}
 }
 
+// A listener reads each batch again while it waits for the other listeners. That must not repeat the search from the
+// latest block, even if the batch was so easy to find that its logs were not kept.
+func TestRereadingADenseBacklog(t *testing.T) {
+	inVirtualTime(t, sets(), func(w *testEnv) {
+		const batches, batch = 4, 2
+		w.deposit(batches * batch)
+		w.mine(blocksPerDay / 4)
+		var requests atomic.Int64
+		url := w.serve(devchain.NewProvider(intercepted(w.chain, counting("eth_getLogs", &requests)),
+			devchain.ProviderConfig{Plan: devchain.Alchemy()}))
+		c := w.client(evm.Config{URLs: []string{url}})
+		w.listen(c, 1, 2, batch, time.Hour)
+		first := requests.Load()
+		for after := uint64(1 + batch); after <= batches*batch; after += batch {
+			for range 3 {
+				w.listen(c, after, after+1, batch, time.Hour)
+			}
+		}
+		if rest := requests.Load() - first; rest > first/2 {
+			w.Errorf("the first batch took %d requests, and the batches next to it %d", first, rest)
+		}
+	})
+}
+
 // If a lagging server returns no logs for the latest blocks, the search does not continue to the contract's first block.
 func TestSearchNoticesAMissedLog(t *testing.T) {
 	inVirtualTime(t, sets(), func(w *testEnv) {
@@ -205,6 +229,38 @@ func TestPendingCallsOnAFreePlan(t *testing.T) {
 	})
 }
 
+// A short outage does not discard a long search for held payments, and a lasting outage ends it.
+func TestPendingCallsDuringAnOutage(t *testing.T) {
+	s := sets()
+	s.Delay, s.Limits = 48*3600, []chain.Amount{chain.NewAmount(1), {}}
+	inVirtualTime(t, s, func(w *testEnv) {
+		w.deposit(2)
+		c := w.client(evm.Config{Key: devchain.Key(gasKey)})
+		for id := range uint64(2) { // the first is within the limit
+			if _, err := relay(w.Context(), c, w.order(id, receiver)); err != nil {
+				w.Fatal(err)
+			}
+			w.mine(500)
+		}
+		for outage, survives := range map[time.Duration]bool{5 * time.Second: true, time.Hour: false} {
+			var requests atomic.Int64
+			var down atomic.Bool
+			failing := on("eth_getLogs", func(out http.ResponseWriter, _ string, body []byte) bool {
+				if requests.Add(1) == 20 {
+					down.Store(true)
+					time.AfterFunc(outage, func() { down.Store(false) })
+				}
+				return down.Load() && failWith(http.StatusBadGateway, -1, "no server")(out, "", body)
+			})
+			url := w.serve(devchain.NewProvider(intercepted(w.chain, failing), devchain.ProviderConfig{Plan: devchain.Alchemy()}))
+			pending, err := w.client(evm.Config{URLs: []string{url}}).PendingCalls(w.Context())
+			if (err == nil) != survives || survives && len(pending.Payments) != 1 {
+				w.Errorf("after an outage of %v: %d held payments, %v", outage, len(pending.Payments), err)
+			}
+		}
+	})
+}
+
 // Whatever fails, the contract ends up with exactly the deposits that did not report a plain error.
 func TestDepositsThroughAFailingProvider(t *testing.T) {
 	inVirtualTime(t, sets(), func(w *testEnv) {
@@ -236,6 +292,7 @@ func TestDepositWithoutAReceipt(t *testing.T) {
 	}{
 		"accepted":                {respond(`"0x` + zeroHash + `"`), tooManyRequests},
 		"rate limit":              {tooManyRequests, tooManyRequests},
+		"receipt without status":  {respond(`"0x` + zeroHash + `"`), respond(`{"blockNumber":null,"status":null}`)},
 		"unknown error":           {failWith(http.StatusOK, -1, "no"), respond("null")},
 		"repeated by the gateway": {failWith(http.StatusOK, -32000, "nonce too low"), tooManyRequests},
 	} {
@@ -294,6 +351,36 @@ func TestDepositAfterALostNonce(t *testing.T) {
 		url := w.serve(intercepted(w.chain, on("eth_getTransactionCount", func(out http.ResponseWriter, _ string, body []byte) bool {
 			return asked.Add(1) <= 2 && respond(`"0x0"`)(out, "", body)
 		})))
+		var err error
+		w.mining(func() {
+			_, err = w.client(evm.Config{URLs: []string{url}, Key: devchain.Key(0)}).
+				Deposit(w.Context(), chain.PublicKey{7}, ethsig.Address{}, chain.NewAmount(5))
+		})
+		if err != nil || w.held() != "5" {
+			w.Errorf("the contract holds %s after a deposit of 5 that returned %v", w.held(), err)
+		}
+	})
+}
+
+// A gateway that repeats a mined deposit reports its nonce as used. The deposit is not signed again, even if the server
+// that is asked for the receipt is a block behind.
+func TestDepositWithALateReceipt(t *testing.T) {
+	inVirtualTime(t, sets(), func(w *testEnv) {
+		const blockTime = 12 * time.Second
+		var sent atomic.Int64
+		started := time.Now()
+		url := w.serve(intercepted(w.chain, func(out http.ResponseWriter, method string, body []byte) bool {
+			if method == "eth_getTransactionReceipt" && time.Since(started) < blockTime {
+				return respond("null")(out, method, body)
+			}
+			if method != "eth_sendRawTransaction" || sent.Add(1) > 1 {
+				return false
+			}
+			w.chain.ServeHTTP(httptest.NewRecorder(),
+				httptest.NewRequestWithContext(w.Context(), http.MethodPost, "/", bytes.NewReader(body)))
+			w.mine(1)
+			return failWith(http.StatusOK, -32000, "nonce too low")(out, method, body)
+		}))
 		var err error
 		w.mining(func() {
 			_, err = w.client(evm.Config{URLs: []string{url}, Key: devchain.Key(0)}).

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/baton-ha/baton/node/chain/ethsig"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/ethwire"
+	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 // logScan searches a range of blocks for a contract's logs, one request at a time. It keeps its position after an
@@ -59,6 +61,21 @@ func (s *logScan) next(ctx context.Context, p *provider) ([]ethwire.Log, error) 
 			return nil, err
 		}
 		s.advanced = false
+	}
+}
+
+// maxOutage is how long [logScan.nextPatiently] waits for a provider to recover.
+const maxOutage = time.Minute
+
+// nextPatiently is like [logScan.next], for a caller that loses its progress if it returns an error. Once the scan has
+// made progress, it waits for the end of a short outage.
+func (s *logScan) nextPatiently(ctx context.Context, p *provider) ([]ethwire.Log, error) {
+	patient, started := s.advanced, time.Now()
+	for {
+		logs, err := s.next(ctx, p)
+		if err == nil || !patient || time.Since(started) > maxOutage || !wait.Sleep(ctx, time.Second) {
+			return logs, err
+		}
 	}
 }
 
