@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -48,4 +49,34 @@ func TestResumeADeployment(t *testing.T) {
 	mustSucceed(t, "bridge", "change", "--genesis", filepath.Join(dir, "genesis.json"), "--rpc", rpc,
 		"--out", filepath.Join(t.TempDir(), "change.json"))
 	mustSucceed(t, "config", "check", "--config", filepath.Join(dir, "approver1", "config.json"))
+}
+
+// If the files cannot be written after a deployment, the error names the transaction from which to resume.
+func TestResumeAfterAFailedWrite(t *testing.T) {
+	external, err := devchain.New(devchain.Config{})
+	noError(t, err)
+	dir := cluster(t, "--listeners", "1/1", "--approvers", "1/1", "--submitters", "1")
+	obstacle := filepath.Join(dir, "approver1", "config.json")
+	rpc := clitest.Serve(t, func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		external.ServeHTTP(w, r)
+		if bytes.Contains(body, []byte("eth_sendRawTransaction")) {
+			external.Mine()
+			if err := os.Mkdir(obstacle, 0o700); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	deploy := []string{
+		"bridge", "deploy", "--dir", dir, "--name", "eth", "--rpc", rpc, "--key", fundedKey(t, 0), "--asset", "ETH=native",
+		"--min-withdraw", "ETH=1", "--fee", "ETH=none", "--limit", "ETH=none",
+	}
+	failure := mustFail(t, deploy...)
+	resume := regexp.MustCompile(`--deployed-by 0x[0-9a-f]{64}`).FindString(failure)
+	if resume == "" {
+		t.Fatalf("the error does not name the transaction: %s", failure)
+	}
+	noError(t, os.Remove(obstacle))
+	clitest.MustContain(t, mustSucceed(t, append(deploy, strings.Fields(resume)...)...), "was deployed in block 1")
 }
