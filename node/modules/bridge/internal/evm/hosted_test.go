@@ -362,34 +362,46 @@ func TestDepositAfterALostNonce(t *testing.T) {
 	})
 }
 
-// A gateway that repeats a mined deposit reports its nonce as used. The deposit is not signed again, even if the server
-// that is asked for the receipt is a block behind.
+// A deposit that has been mined can make its own nonce look used. It is not signed again while its receipt is late.
 func TestDepositWithALateReceipt(t *testing.T) {
-	inVirtualTime(t, sets(), func(w *testEnv) {
-		const blockTime = 12 * time.Second
-		var sent atomic.Int64
-		started := time.Now()
-		url := w.serve(intercepted(w.chain, func(out http.ResponseWriter, method string, body []byte) bool {
-			if method == "eth_getTransactionReceipt" && time.Since(started) < blockTime {
-				return respond("null")(out, method, body)
-			}
-			if method != "eth_sendRawTransaction" || sent.Add(1) > 1 {
-				return false
-			}
-			w.chain.ServeHTTP(httptest.NewRecorder(),
-				httptest.NewRequestWithContext(w.Context(), http.MethodPost, "/", bytes.NewReader(body)))
-			w.mine(1)
-			return failWith(http.StatusOK, -32000, "nonce too low")(out, method, body)
-		}))
-		var err error
-		w.mining(func() {
-			_, err = w.client(evm.Config{URLs: []string{url}, Key: devchain.Key(0)}).
-				Deposit(w.Context(), chain.PublicKey{7}, ethsig.Address{}, chain.NewAmount(5))
+	nonceUsed := failWith(http.StatusOK, -32000, "nonce too low")
+	for name, c := range map[string]struct {
+		sent            func(http.ResponseWriter, string, []byte) bool // the first provider's response
+		failing, absent time.Duration                                  // until when lookups fail, and then return null
+	}{
+		"one block behind":       {nonceUsed, 0, 12 * time.Second},
+		"after failed lookups":   {nonceUsed, 30 * time.Second, 42 * time.Second},
+		"after an unclear reply": {tooManyRequests, 0, 45 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, sets(), func(w *testEnv) {
+				var sent atomic.Int64
+				started := time.Now()
+				url := w.serve(intercepted(w.chain, func(out http.ResponseWriter, method string, body []byte) bool {
+					switch lookup := method == "eth_getTransactionReceipt"; {
+					case lookup && time.Since(started) < c.failing:
+						return tooManyRequests(out, method, body)
+					case lookup && time.Since(started) < c.absent:
+						return respond("null")(out, method, body)
+					case method != "eth_sendRawTransaction" || sent.Add(1) > 1:
+						return false
+					}
+					w.chain.ServeHTTP(httptest.NewRecorder(),
+						httptest.NewRequestWithContext(w.Context(), http.MethodPost, "/", bytes.NewReader(body)))
+					w.mine(1)
+					return c.sent(out, method, body)
+				}))
+				var err error
+				w.mining(func() {
+					_, err = w.client(evm.Config{URLs: []string{url, url}, Key: devchain.Key(0)}).
+						Deposit(w.Context(), chain.PublicKey{7}, ethsig.Address{}, chain.NewAmount(5))
+				})
+				if err != nil || w.held() != "5" {
+					w.Errorf("the contract holds %s after a deposit of 5 that returned %v", w.held(), err)
+				}
+			})
 		})
-		if err != nil || w.held() != "5" {
-			w.Errorf("the contract holds %s after a deposit of 5 that returned %v", w.held(), err)
-		}
-	})
+	}
 }
 
 // A restarted submitter outbids its stuck transaction, whichever node refuses the first fee.
