@@ -136,7 +136,7 @@ func (p *Parent) SetLogLevel(level, format string) error {
 	return p.send(message{Level: &Level{Level: level, Format: format}})
 }
 
-// SendHello reports that the node was created. It must be the first message. An error means that the supervisor is
+// SendHello reports that the node was created. An error means that the supervisor is
 // gone.
 func (p *Parent) SendHello(h Hello) error { return p.send(message{Hello: &h}) }
 

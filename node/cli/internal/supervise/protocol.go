@@ -26,7 +26,7 @@ const (
 	reloadLine = "reload\n"
 )
 
-// Hello is the first message that a worker sends, once it has created its node.
+// Hello is the message that a worker sends once it has created its node.
 type Hello struct {
 	// Notice is the worker's signed exit notice.
 	Notice []byte `json:"notice"`

@@ -47,8 +47,8 @@ func (r *receipt) check() error {
 }
 
 const (
-	// receiptTimeout is how long we allow for a receipt to reach all servers of a provider: two Ethereum blocks.
-	receiptTimeout = 24 * time.Second
+	// receiptTimeout is how long we allow for a receipt to reach all servers of a provider.
+	receiptTimeout = 3 * time.Second
 	// acceptTimeout is how long a transaction is resent although no provider confirms that it has arrived.
 	acceptTimeout = time.Minute
 
@@ -59,13 +59,22 @@ const (
 
 var errNonceLost = errors.New("another transaction has used the nonce")
 
+// repetition says whether executing a transaction twice would do harm.
+type repetition bool
+
+const (
+	once       repetition = false // such as a deposit
+	repeatable repetition = true  // such as a signed call, which the contract accepts only once
+)
+
 // sendAndWait sends a transaction and waits until it is mined.
-func (c *Client) sendAndWait(ctx context.Context, to *ethsig.Address, value *big.Int, data []byte) (*receipt, error) {
+func (c *Client) sendAndWait(ctx context.Context, kind repetition, to *ethsig.Address, value *big.Int, data []byte,
+) (*receipt, error) {
 	task := txPurpose{call: c.calls.Add(1)}
 	for {
 		switch t, err := c.sendOrResend(ctx, task, to, value, data); {
 		case t != nil:
-			if r, err := c.awaitReceipt(ctx, t, err); !errors.Is(err, errNonceLost) {
+			if r, err := c.awaitReceipt(ctx, kind, t, err); !errors.Is(err, errNonceLost) {
 				return r, err
 			}
 		case !errors.Is(err, ErrEarlierRun):
@@ -79,9 +88,9 @@ func (c *Client) sendAndWait(ctx context.Context, to *ethsig.Address, value *big
 // awaitReceipt waits until t is mined, and resends it when necessary. last is the result of sending it. Once a provider
 // may have t, no error counts as a rejection any more, because it could concern only a later copy.
 //
-// It returns errNonceLost if t can safely be signed with a new nonce. That requires that every provider has refused t
-// because its nonce is used, and that lookups have then shown for a while that t has no receipt.
-func (c *Client) awaitReceipt(ctx context.Context, t *transaction, last error) (*receipt, error) {
+// It returns errNonceLost if t is repeatable, every provider has refused it because its nonce is used, and lookups have
+// then shown for a while that it has no receipt. That is no proof: a gateway may have sent t twice, and lag behind.
+func (c *Client) awaitReceipt(ctx context.Context, kind repetition, t *transaction, last error) (*receipt, error) {
 	nonceUsed := errors.Is(last, ErrNonceUsed)
 	if last != nil && !nonceUsed && c.outbox.withdraw(t) {
 		return nil, last
@@ -98,7 +107,7 @@ func (c *Client) awaitReceipt(ctx context.Context, t *transaction, last error) (
 			return r, nil
 		case err != nil:
 			absentSince, last = time.Now(), err
-		case nonceUsed && !state.exposed && time.Since(absentSince) > receiptTimeout:
+		case kind == repeatable && nonceUsed && !state.exposed && time.Since(absentSince) > receiptTimeout:
 			return nil, errNonceLost
 		}
 		if !state.accepted && time.Since(started) > acceptTimeout || !wait.Sleep(ctx, pause) {

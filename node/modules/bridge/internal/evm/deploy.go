@@ -25,7 +25,7 @@ func (c *Client) Deploy(ctx context.Context, sets ledger.Sets) (Deployment, erro
 	if err := c.checkBlockNumbers(ctx); err != nil {
 		return Deployment{}, err
 	}
-	r, err := c.sendAndWait(ctx, nil, nil, contract.EncodeDeploy(c.config.Chain, &sets))
+	r, err := c.sendAndWait(ctx, once, nil, nil, contract.EncodeDeploy(c.config.Chain, &sets))
 	if err != nil {
 		return Deployment{}, err
 	}

@@ -31,8 +31,8 @@
 //   - If unknown transactions from an earlier run are pending, the client waits up to ResendAfter, and then replaces
 //     them.
 //
-// A call that waits for its transaction signs it with a second nonce only if no provider can have the first version.
-// If it gives up on a transaction that may still be mined, it returns an [UnknownOutcomeError].
+// A deposit or a deployment is never signed with a second nonce. A call that gives up on a transaction that may still
+// be mined returns an [UnknownOutcomeError].
 //
 // All of this happens during method calls. The Client starts no background goroutine.
 package evm

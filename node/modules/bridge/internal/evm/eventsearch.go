@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math"
+	"slices"
 
 	"github.com/baton-ha/baton/node/chain/ethsig"
 	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/contract"
@@ -15,13 +15,14 @@ const (
 	// cheapRequests is the number of requests up to which a search is repeated, instead of keeping its logs. Logs that
 	// are read again cannot be outdated by a reorg.
 	cheapRequests = 32
-	// firstCheckDepth is the number of blocks after which a backward scan first checks that it has missed nothing. It is
-	// within the 128 blocks for which every node keeps the state.
-	firstCheckDepth = 64
+	// A backward scan searches the latest part of its blocks again each time that its depth has doubled, starting at
+	// firstRecheckDepth. recheckDivisor determines the size of that part.
+	firstRecheckDepth = 64
+	recheckDivisor    = 8
 )
 
 // eventSearch finds the logs of the contract's events at one provider, and keeps its progress from one call to the
-// next. Nothing that it keeps is trusted: the caller verifies the logs against the contract's running hash.
+// next. The caller verifies the logs against the contract's running hash.
 //
 // The contract does not record where an event is. A search therefore runs backward from the latest block, which takes
 // as long as the reader has been away. The further batches of a backlog follow the first, so their search runs forward.
@@ -44,12 +45,13 @@ type eventScan struct {
 	logScan
 	first, last uint64
 	total       uint64 // the number of events when the scan started
-	found       uint64 // the number of logs found
 	latestBlock uint64 // the block of the latest log found, or 0
 	origin      uint64 // the block at which a forward scan started, or 0
 	succeeded   bool
 
-	top, checkDepth uint64 // a backward scan starts at block top, and checks for gaps again at this depth
+	top          uint64  // the block at which a backward scan started
+	recheck      logScan // the blocks that it is searching again
+	recheckDepth uint64  // the depth at which it does so next
 }
 
 // find returns the logs for q, in order. It returns [ErrNoLog] if the provider lacks one.
@@ -57,6 +59,9 @@ func (s *eventSearch) find(ctx context.Context, p *provider, q eventQuery) (logs
 	maps.DeleteFunc(s.logs, func(id uint64, _ ethwire.Log) bool { return id <= q.after || id > q.after+maxEvents })
 	if len(s.logs) == 0 && !s.scan.isSearchingFor(q.after+1) {
 		s.logs, s.requests = map[uint64]ethwire.Log{}, 0
+	}
+	if err := s.checkKeptLogs(ctx, p, q); err != nil {
+		return nil, err
 	}
 	for id := q.after + 1; id <= q.last; id++ {
 		if _, ok := s.logs[id]; !ok && !s.scan.isSearchingFor(id) {
@@ -86,7 +91,7 @@ func (s *eventScan) isSearchingFor(id uint64) bool {
 func (s *eventSearch) newScan(q eventQuery, first uint64) *eventScan {
 	scan := &eventScan{
 		logScan: logScan{address: q.contract, topics: contract.EventTopics(first, q.last), end: q.end + 1},
-		first:   first, last: q.last, total: q.total, top: q.end, checkDepth: firstCheckDepth,
+		first:   first, last: q.last, total: q.total, top: q.end, recheckDepth: firstRecheckDepth,
 	}
 	switch old := s.scan; {
 	case old == nil || first < old.first || first > old.total:
@@ -99,34 +104,49 @@ func (s *eventSearch) newScan(q eventQuery, first uint64) *eventScan {
 	return scan
 }
 
+// checkKeptLogs returns [ErrNoLog] if the latest log of a finished search has left its block. The running hash does not
+// cover block numbers, so it would not show that a reorg has only moved an event.
+func (s *eventSearch) checkKeptLogs(ctx context.Context, p *provider, q eventQuery) error {
+	if len(s.logs) == 0 || !s.scan.succeeded {
+		return nil
+	}
+	id := slices.Max(slices.Collect(maps.Keys(s.logs)))
+	at := uint64(s.logs[id].BlockNumber)
+	logs, err := p.logs(ctx, q.contract, contract.EventTopics(id, id), at, at)
+	if err == nil && len(logs) == 0 {
+		return fmt.Errorf("%w for event %d", ErrNoLog, id)
+	}
+	return err
+}
+
 // advance makes the scan's next request.
 func (s *eventSearch) advance(ctx context.Context, p *provider) error {
 	scan := s.scan
-	if scan.done() || scan.hasMissedLog(ctx, p) {
+	if scan.done() {
 		return fmt.Errorf("%w for events %d to %d", ErrNoLog, scan.first, scan.last)
 	}
-	logs, err := scan.next(ctx, p)
+	logs, err := scan.part().next(ctx, p)
 	if err != nil {
 		return err
 	}
 	s.requests++
 	for _, l := range logs {
 		s.logs[contract.EventID(&l)] = l
-		scan.found++
 		scan.latestBlock = max(scan.latestBlock, uint64(l.BlockNumber))
 	}
 	return nil
 }
 
-// hasMissedLog reports whether a backward scan has passed an event without finding its log, as happens if a lagging
-// server returns an empty list. The scan would otherwise continue to the contract's first block, which can take days.
-// It asks the contract each time the depth has doubled, and learns nothing if the provider has pruned that state.
-func (s *eventScan) hasMissedLog(ctx context.Context, p *provider) bool {
-	depth := s.top + 1 - s.end
-	if !s.backward || depth < s.checkDepth {
-		return false
+// part returns the blocks to search next. A backward scan keeps returning to blocks that it has passed, because a
+// lagging server returns an empty list instead of an error. One such response would otherwise send the scan on to the
+// contract's first block, which can take days.
+func (s *eventScan) part() *logScan {
+	if depth := s.top + 1 - s.end; s.backward && depth >= s.recheckDepth {
+		s.recheck, s.recheckDepth = s.logScan, 2*depth
+		s.recheck.from, s.recheck.end = s.top+1-depth/recheckDivisor, s.top+1
 	}
-	s.checkDepth = 2 * depth
-	below, err := p.history(ctx, s.address, math.MaxUint64, s.end-1)
-	return err == nil && max(below.Events, s.first-1)+s.found < s.last
+	if !s.recheck.done() {
+		return &s.recheck
+	}
+	return &s.logScan
 }

@@ -98,6 +98,7 @@ func (c *Client) Keys(ctx context.Context) (Keys, error) {
 }
 
 // Call sends a transaction with the given call data to the contract, waits until it is mined, and returns its hash.
+// The call may be sent twice, so the contract must refuse a repetition.
 func (c *Client) Call(ctx context.Context, data []byte) (tx string, err error) {
-	return txHashOf(c.sendAndWait(ctx, &c.config.Contract, nil, data))
+	return txHashOf(c.sendAndWait(ctx, repeatable, &c.config.Contract, nil, data))
 }

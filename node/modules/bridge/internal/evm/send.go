@@ -41,10 +41,12 @@ func (c *Client) Deposit(ctx context.Context, account chain.PublicKey, token eth
 	var value *big.Int
 	if token.IsZero() {
 		value = amount.Big()
-	} else if _, err := c.sendAndWait(ctx, &token, nil, contract.EncodeApprove(c.config.Contract, amount)); err != nil {
+	} else if _, err := c.sendAndWait(ctx, repeatable, &token, nil,
+		contract.EncodeApprove(c.config.Contract, amount)); err != nil {
 		return "", fmt.Errorf("nothing was deposited, because the token's approval failed: %s", err.Error())
 	}
-	return txHashOf(c.sendAndWait(ctx, &c.config.Contract, value, contract.EncodeDeposit(account, token, amount)))
+	call := contract.EncodeDeposit(account, token, amount)
+	return txHashOf(c.sendAndWait(ctx, once, &c.config.Contract, value, call))
 }
 
 // txHashOf extracts the transaction hash from the result of [Client.sendAndWait].
@@ -57,6 +59,6 @@ func txHashOf(r *receipt, err error) (string, error) {
 
 // SendEther transfers Ether from the address of [Config.Key], and waits until the transaction is mined.
 func (c *Client) SendEther(ctx context.Context, to ethsig.Address, amount chain.Amount) error {
-	_, err := c.sendAndWait(ctx, &to, amount.Big(), nil)
+	_, err := c.sendAndWait(ctx, once, &to, amount.Big(), nil)
 	return err
 }
