@@ -84,9 +84,9 @@ func (p *Pool) schedule(a *account) {
 
 // scheduleFor queues an account under the client next, or under no client if next is nil.
 func (p *Pool) scheduleFor(a *account, next *client) {
-	switch c := a.client; {
-	case c == nil:
-	case c == next:
+	switch c := a.client; c {
+	case nil:
+	case next:
 		heap.Fix(&c.accounts, a.heapIndex)
 		return
 	default:

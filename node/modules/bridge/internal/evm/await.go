@@ -28,7 +28,8 @@ func (e *UnknownOutcomeError) Error() string {
 	for _, h := range e.Hashes {
 		hashes = append(hashes, h.String())
 	}
-	return fmt.Sprintf("transaction %s may have been mined, or may still be: %v", strings.Join(hashes, " or "), e.Reason)
+	return fmt.Sprintf("transaction %s may have been mined, or may still be: %v", strings.Join(hashes, " or "),
+		e.Reason)
 }
 
 type receipt struct {

@@ -37,8 +37,8 @@ func (c *Client) Deploy(ctx context.Context, sets ledger.Sets) (Deployment, erro
 	return Deployment{Contract: *r.ContractAddress, Block: uint64(r.BlockNumber), Tx: r.TransactionHash}, nil
 }
 
-// checkBlockNumbers returns an error if a contract sees other block numbers than those of the chain's logs. On Arbitrum,
-// for example, it sees those of the parent chain, and [Client.PendingCalls] would search the wrong blocks.
+// checkBlockNumbers returns an error if a contract sees other block numbers than those of the chain's logs. On
+// Arbitrum, for example, it sees those of the parent chain, and [Client.PendingCalls] would search in vain.
 func (c *Client) checkBlockNumbers(ctx context.Context) error {
 	var head, seen uint64
 	err := c.tryProviders(ctx, func(p *provider) (err error) {

@@ -289,7 +289,7 @@ func (c *Client) send(ctx context.Context, t *transaction) error {
 		exposed, err := c.sendRaw(ctx, raw, again)
 
 		o.mu.Lock()
-		// A version that every provider has rejected needs no receipt lookups, unless it may have used the nonce itself.
+		// A version that every provider has rejected has no receipt, unless it has used the nonce itself.
 		if (exposed || errors.Is(err, ErrNonceUsed)) && !slices.Contains(t.hashes, hash) {
 			t.hashes = append(t.hashes, hash)
 		}
