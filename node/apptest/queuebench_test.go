@@ -6,8 +6,6 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,8 +16,7 @@ import (
 )
 
 // BenchmarkQueue sends the transfers of one account to three nodes, with a given number in flight. It compares a
-// [client.Queue] with two ways to assign the nonces by hand: one batch after another, and one goroutine per transfer in
-// flight. The three take turns, so that they see the same machine.
+// [client.Queue] with batches whose nonces are assigned by hand. The two take turns, so that they see the same machine.
 //
 //	go test -run '^$' -bench Queue -benchtime 5x ./node/apptest
 func BenchmarkQueue(b *testing.B) {
@@ -32,18 +29,18 @@ func BenchmarkQueue(b *testing.B) {
 	}
 	for _, inFlight := range []int{16, 256, 1024} {
 		b.Run(fmt.Sprint(inFlight, " in flight"), func(b *testing.B) {
-			var took [3]time.Duration
+			var took [2]time.Duration
 			for b.Loop() {
-				for i, send := range []func(count, inFlight int){a.sendQueued, a.sendBatches, a.sendConcurrently} {
+				for i, send := range []func(count, inFlight int){a.sendQueued, a.sendBatches} {
 					start := time.Now()
 					send(transfers, inFlight)
 					took[i] += time.Since(start)
 				}
 			}
-			for i, unit := range []string{"queued/s", "batched/s", "concurrent/s"} {
+			for i, unit := range []string{"queued/s", "batched/s"} {
 				b.ReportMetric(float64(b.N*transfers)/took[i].Seconds(), unit)
 			}
-			b.ReportMetric(min(took[1], took[2]).Seconds()/took[0].Seconds(), "queued/best")
+			b.ReportMetric(took[1].Seconds()/took[0].Seconds(), "queued/batched")
 		})
 	}
 }
@@ -104,23 +101,4 @@ func (a *busyAccount) sendBatches(count, inFlight int) {
 			a.check(got.Err)
 		}
 	}
-}
-
-func (a *busyAccount) sendConcurrently(count, inFlight int) {
-	sign := a.signer()
-	var next atomic.Int64
-	var senders sync.WaitGroup
-	for range inFlight {
-		senders.Go(func() {
-			for i := int(next.Add(1)) - 1; i < count; i = int(next.Add(1)) - 1 {
-				tx := sign(i)
-				_, err := a.cluster.Client().Submit(a.b.Context(), tx)
-				for client.IsCode(err, api.CodeBadNonce) { // it has overtaken too many lower nonces
-					_, err = a.cluster.Client().Submit(a.b.Context(), tx)
-				}
-				a.check(err)
-			}
-		})
-	}
-	senders.Wait()
 }
