@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 )
@@ -121,6 +122,24 @@ func (q *Queue) run() {
 	defer context.AfterFunc(q.ctx, q.interrupt)()
 	for calls := q.nextCalls(); len(calls) > 0; calls = q.nextCalls() {
 		q.settleBatch(dropEnded(q.batches.sign(calls)))
+		q.awaitRefill()
+	}
+}
+
+// awaitRefill yields for as long as calls keep arriving. A caller usually queues a new call for each result, and a
+// batch that started at once would take a whole block for only the first few.
+func (q *Queue) awaitRefill() {
+	b := q.batches
+	for before := -1; ; {
+		runtime.Gosched()
+		b.mu.Lock()
+		q.dropEndedCalls()
+		queued := len(b.calls)
+		b.mu.Unlock()
+		if queued <= before || queued >= min(q.size, b.window()) {
+			return
+		}
+		before = queued
 	}
 }
 
