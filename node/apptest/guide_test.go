@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -131,6 +132,24 @@ func TestSimulation(t *testing.T) {
 			return fmt.Errorf("the price is %q", price)
 		}
 		return err
+	})
+}
+
+func TestSimulationWithAnUnreachedMap(t *testing.T) {
+	if testing.Short() {
+		t.Skip("too long for -short")
+	}
+	app := chain.App{Name: "prices", Version: "prices-1", Handlers: chain.Handlers{
+		chain.Uses(chain.NewValue[uint64]("settings")),
+		chain.On("settle", func(ctx *chain.Context, m Settle) error { return ctx.Emit("settled", m) }),
+	}}
+	check := func(chain.Reader) error { return nil }
+	app.Events = []chain.EventType{chain.Emits[Settle]("settled")}
+	apptest.Simulate(t, app, check, apptest.Simulation{
+		Next: func(_ chain.Reader, rng *rand.Rand) (from string, message any) {
+			return "ann", Settle{Asset: fmt.Sprint("asset-", rng.IntN(3))}
+		},
+		Unreached: apptest.Unreached{Maps: []string{"settings"}},
 	})
 }
 
