@@ -76,7 +76,7 @@ func (t Table) Print(w io.Writer, before Table) error {
 	}
 	lines[0] += "\treference"
 	for _, row := range rows {
-		line := row.Row
+		line := []string{row.Row}
 		for _, size := range sizes {
 			now := t.cells(row.Row, size)
 			for i, old := range before.cells(row.Row, size) {
@@ -84,9 +84,9 @@ func (t Table) Print(w io.Writer, before Table) error {
 					now[i] = old + " > " + now[i]
 				}
 			}
-			line += "\t" + strings.Join(now[:], "\t")
+			line = append(line, now[:]...)
 		}
-		lines = append(lines, line+"\t"+row.Reference)
+		lines = append(lines, strings.Join(append(line, row.Reference), "\t"))
 	}
 	out := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	if _, err := fmt.Fprintln(out, strings.Join(lines, "\n")); err != nil {
