@@ -139,8 +139,15 @@ func (s *site) start() {
 // the new nodes at the old URLs. It returns the output of `restore`.
 func (s *site) restore() string {
 	dir, urls, began := filepath.Join(s.t.TempDir(), "new"), s.URLs(), time.Now()
-	out := s.run("restore", "--from", s.store, "--key", s.backupKey, "--hosts", "127.0.0.2,127.0.0.3,127.0.0.4",
-		"--out", dir)
+	var out string
+	var err error
+	// A killed worker can outlive its supervisor, and another test can take a port that has become free.
+	s.await("the old addresses to be unused", func() (bool, error) {
+		out, err = s.try(s.t.Context(), "restore", "--from", s.store, "--key", s.backupKey,
+			"--hosts", "127.0.0.2,127.0.0.3,127.0.0.4", "--out", dir)
+		return err == nil || !strings.Contains(err.Error(), "an old node is listening"), nil
+	})
+	s.must(err)
 	restored := time.Now()
 	s.Nodes = nil
 	s.addNodes(dir, urls)
