@@ -47,7 +47,7 @@ func TestForcedUpgrade(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		events := c.nodes[0].Subscribe(ctx)
-		if err := c.nodes[0].ProposeUpgrade(t.Context(), "tally-2", true); err != nil {
+		if err := c.nodes[0].Upgrades.ProposeUpgrade(t.Context(), "tally-2", true); err != nil {
 			t.Fatal(err)
 		}
 		c.waitFor("the chain has switched", func() bool {
@@ -106,12 +106,12 @@ func TestWantedVersionIsProposed(t *testing.T) {
 		c.Propose("tally-9") // no node has this version
 		n := c.nodes[0]
 		n.SetUpgradeTo("tally-9")
-		if err := n.CancelUpgrade(t.Context()); err == nil ||
+		if err := n.Upgrades.CancelUpgrade(t.Context()); err == nil ||
 			!strings.Contains(err.Error(), "upgrade.to is set to version tally-9") {
 			t.Errorf("canceled: %v", err)
 		}
 		n.SetUpgradeTo("")
-		if err := n.CancelUpgrade(t.Context()); err != nil {
+		if err := n.Upgrades.CancelUpgrade(t.Context()); err != nil {
 			t.Error(err)
 		}
 		if u, err := c.Client().Upgrade(t.Context()); err != nil || u.ChainVersion != "tally-2" ||

@@ -80,7 +80,7 @@ func TestRehearsalIgnoresKeyRecords(t *testing.T) {
 		if _, err := c.Sender("ann").SendOnce(t.Context(), "order", []byte(`{"type":"pay","amount":"2"}`)); err != nil {
 			t.Fatal(err)
 		}
-		r, err := c.nodes[0].RehearseUpgrade(t.Context(),
+		r, err := c.nodes[0].Upgrades.RehearseUpgrade(t.Context(),
 			adminapi.RehearsalRequest{Version: "small", Blocks: 100, Force: true})
 		if err != nil || r.RejectedCount != 1 || r.Prefixes["idempotency keys"] != 0 {
 			t.Errorf("%+v, %v", r, err)

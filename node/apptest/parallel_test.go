@@ -22,7 +22,7 @@ import (
 func (c *Cluster) add(i int) {
 	c.t.Helper()
 	cfg := c.cfgs[i]
-	if err := c.nodes[c.Leader()].MemberChange(c.t.Context(), adminapi.MemberRequest{
+	if err := c.nodes[c.Leader()].Admin.MemberChange(c.t.Context(), adminapi.MemberRequest{
 		Op: adminapi.MemberAdd, ID: cfg.ID, Key: hex.EncodeToString(Key(cfg.ID).Public().(ed25519.PublicKey)),
 		Addr: cfg.Peers[i].Addr,
 	}); err != nil {
@@ -88,7 +88,7 @@ func TestParallelMachines(t *testing.T) {
 			}
 		}
 		more()
-		if err := c.nodes[c.Leader()].ProposeUpgrade(t.Context(), "tally-2", false); err != nil {
+		if err := c.nodes[c.Leader()].Upgrades.ProposeUpgrade(t.Context(), "tally-2", false); err != nil {
 			t.Fatal(err)
 		}
 		c.waitFor("the new nodes run the new version", func() bool {

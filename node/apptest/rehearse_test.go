@@ -48,7 +48,7 @@ func TestRehearse(t *testing.T) {
 		c.Send("ann", payment{Amount: chain.NewAmount(1)})
 		rehearse := func(version string) adminapi.Rehearsal {
 			t.Helper()
-			r, err := c.nodes[0].RehearseUpgrade(t.Context(),
+			r, err := c.nodes[0].Upgrades.RehearseUpgrade(t.Context(),
 				adminapi.RehearsalRequest{Version: version, Blocks: 100, Force: true})
 			if err != nil {
 				t.Fatal(err)
@@ -78,13 +78,13 @@ func TestRehearse(t *testing.T) {
 			"tally-1": "the chain is already running version tally-1",
 			"tally-9": "this node's binary contains",
 		} {
-			_, err := c.nodes[0].RehearseUpgrade(t.Context(),
+			_, err := c.nodes[0].Upgrades.RehearseUpgrade(t.Context(),
 				adminapi.RehearsalRequest{Version: version, Blocks: 100, Force: true})
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v", version, err)
 			}
 		}
-		if _, err := c.nodes[0].RehearseUpgrade(t.Context(),
+		if _, err := c.nodes[0].Upgrades.RehearseUpgrade(t.Context(),
 			adminapi.RehearsalRequest{Version: "tally-2", Blocks: 100}); err == nil {
 			t.Error("a rehearsal on the leader without force")
 		}

@@ -16,7 +16,7 @@ import (
 
 func (c *Cluster) rehearse(version string, blocks block.Height) adminapi.Rehearsal {
 	c.t.Helper()
-	r, err := c.nodes[0].RehearseUpgrade(c.t.Context(), adminapi.RehearsalRequest{Version: version, Blocks: blocks, Force: true})
+	r, err := c.nodes[0].Upgrades.RehearseUpgrade(c.t.Context(), adminapi.RehearsalRequest{Version: version, Blocks: blocks, Force: true})
 	if err != nil {
 		c.t.Fatalf("rehearse %s: %v", version, err)
 	}
@@ -113,7 +113,7 @@ func TestRehearsalOfARepair(t *testing.T) {
 		c := clusterWith(t, 1, payingBank("1", overpay), payingBank("2", chain.OnMigrate("1", func(ctx *chain.Context) error {
 			return ctx.Burn(Account("ann"), "native", chain.NewAmount(4950))
 		})))
-		_, err := c.nodes[0].RehearseUpgrade(t.Context(), adminapi.RehearsalRequest{Version: "2", Blocks: 100, Force: true})
+		_, err := c.nodes[0].Upgrades.RehearseUpgrade(t.Context(), adminapi.RehearsalRequest{Version: "2", Blocks: 100, Force: true})
 		if !strings.Contains(fmt.Sprint(err), "insufficient funds") {
 			t.Errorf("a migration that fails on the latest state: %v", err)
 		}

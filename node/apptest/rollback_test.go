@@ -127,8 +127,8 @@ func TestRollbackOnACluster(t *testing.T) {
 				}})
 				n := c.nodes[0]
 				release := func(version string) error {
-					_, err := n.RehearseUpgrade(t.Context(), adminapi.RehearsalRequest{Version: version, Force: true})
-					return errors.Join(err, n.ProposeUpgrade(t.Context(), version, true))
+					_, err := n.Upgrades.RehearseUpgrade(t.Context(), adminapi.RehearsalRequest{Version: version, Force: true})
+					return errors.Join(err, n.Upgrades.ProposeUpgrade(t.Context(), version, true))
 				}
 				c.Send("ann", visit{1})
 				if err := release("2"); err != nil {

@@ -123,7 +123,7 @@ func switchBeside(t *testing.T, third string, prepare func(*Cluster)) (_ *Cluste
 		leader = 2
 	}
 	c.waitFor("the right node leads", func() bool {
-		_ = c.nodes[c.Leader()].LeaderTransfer(t.Context(), c.cfgs[leader].ID) // retried until it succeeds
+		_ = c.nodes[c.Leader()].Admin.LeaderTransfer(t.Context(), c.cfgs[leader].ID) // retried until it succeeds
 		return c.Leader() == leader
 	})
 	prepare(c)
@@ -137,7 +137,7 @@ func switchBeside(t *testing.T, third string, prepare func(*Cluster)) (_ *Cluste
 	for _, w := range clients {
 		c.longestWait(w)
 	}
-	if err := c.nodes[leader].ProposeUpgrade(t.Context(), "tally-2", true); err != nil {
+	if err := c.nodes[leader].Upgrades.ProposeUpgrade(t.Context(), "tally-2", true); err != nil {
 		t.Fatal(err)
 	}
 	c.waitFor("the last old block is final", func() bool { return c.nodes[0].State().ChainVersion() == "tally-2" })
@@ -205,7 +205,7 @@ func TestSwitchToOtherMachines(t *testing.T) {
 				t.Errorf("client %d has waited %v before the switch", i, waited)
 			}
 		}
-		if err := c.nodes[4].ProposeUpgrade(t.Context(), "tally-2", false); err != nil {
+		if err := c.nodes[4].Upgrades.ProposeUpgrade(t.Context(), "tally-2", false); err != nil {
 			t.Fatal(err)
 		}
 		c.waitFor("all nodes report the switch", func() bool {

@@ -90,7 +90,7 @@ func (c *replicatedCluster) startReplica(cfg replica.Config) (stop func()) {
 // wantRefusal proposes tally-2 on node i, and fails unless the refusal names the replica.
 func (c *replicatedCluster) wantRefusal(i int, replica string) {
 	c.t.Helper()
-	_, err := c.nodes[i].RequestUpgrade(c.t.Context(), adminapi.UpgradeRequest{Version: "tally-2", Force: true})
+	_, err := c.nodes[i].Upgrades.RequestUpgrade(c.t.Context(), adminapi.UpgradeRequest{Version: "tally-2", Force: true})
 	if want := "replica " + replica + " lacks version tally-2"; !strings.Contains(fmt.Sprint(err), want) {
 		c.t.Fatalf("the proposal on node %d returned %v, want %q", i, err, want)
 	}
@@ -99,7 +99,7 @@ func (c *replicatedCluster) wantRefusal(i int, replica string) {
 // wantUpgrade proposes tally-2 on the leader, and waits for the switch.
 func (c *replicatedCluster) wantUpgrade() {
 	c.t.Helper()
-	warnings, err := c.nodes[c.Leader()].RequestUpgrade(c.t.Context(), adminapi.UpgradeRequest{Version: "tally-2"})
+	warnings, err := c.nodes[c.Leader()].Upgrades.RequestUpgrade(c.t.Context(), adminapi.UpgradeRequest{Version: "tally-2"})
 	if err != nil || len(warnings) > 0 {
 		c.t.Fatalf("the proposal returned %q, %v; want neither warnings nor an error", warnings, err)
 	}
@@ -169,7 +169,7 @@ func TestProposalWarnsAboutSilentMember(t *testing.T) {
 		c.startReplica(c.replicaConfig(1, c.sources[2]))
 		c.Stop(2)
 		request := adminapi.UpgradeRequest{Version: "tally-2", Force: true}
-		warnings, err := c.nodes[c.Leader()].RequestUpgrade(t.Context(), request)
+		warnings, err := c.nodes[c.Leader()].Upgrades.RequestUpgrade(t.Context(), request)
 		if want := "member " + c.cfgs[2].ID; err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], want) {
 			t.Fatalf("the proposal returned %q, %v; want a warning about %s", warnings, err, want)
 		}
@@ -210,7 +210,7 @@ func TestReportOmitsPassedVersions(t *testing.T) {
 		c.Leader()
 		time.Sleep(2 * cluster.ReportInterval)
 		request := adminapi.UpgradeRequest{Version: last.Version}
-		if _, err := c.nodes[0].RequestUpgrade(t.Context(), request); err != nil {
+		if _, err := c.nodes[0].Upgrades.RequestUpgrade(t.Context(), request); err != nil {
 			t.Errorf("the proposal of %s returned %v, want no error", last.Version, err)
 		}
 	})
@@ -247,12 +247,12 @@ func TestReportCannotDelayPendingUpgrade(t *testing.T) {
 		c.Stop(2) // keeps the proposal pending
 		c.Leader()
 		request := adminapi.UpgradeRequest{Version: "tally-2"}
-		if _, err := c.nodes[0].RequestUpgrade(t.Context(), request); err != nil {
+		if _, err := c.nodes[0].Upgrades.RequestUpgrade(t.Context(), request); err != nil {
 			t.Fatal(err)
 		}
 		c.report(`{"id":"forged","versions":["tally-1"]}`)
 		request.Force = true
-		if warnings, err := c.nodes[0].RequestUpgrade(t.Context(), request); err != nil || len(warnings) != 2 {
+		if warnings, err := c.nodes[0].Upgrades.RequestUpgrade(t.Context(), request); err != nil || len(warnings) != 2 {
 			t.Fatalf("the repeated proposal returned %q, %v; want warnings about the replica and the stopped member",
 				warnings, err)
 		}

@@ -19,18 +19,21 @@ type Suspecter interface {
 	Suspect(id core.NodeID) bool
 }
 
+// PeerList lists the nodes that may connect. *membership.PeerList implements it.
+type PeerList interface{ Allowed() []peer.Peer }
+
 // FailureDetector detects early that the leader's process has exited, so that the other nodes do not have to wait for
 // an election timeout. It is stateless.
 type FailureDetector struct {
 	election Suspecter
 	client   *peerapi.Client
-	peers    *PeerList
+	peers    PeerList
 	timings  core.Timing
 	network  peer.Network
 }
 
 // NewFailureDetector returns a detector that reports to election.
-func NewFailureDetector(election Suspecter, client *peerapi.Client, peers *PeerList, timings core.Timing,
+func NewFailureDetector(election Suspecter, client *peerapi.Client, peers PeerList, timings core.Timing,
 	network peer.Network,
 ) *FailureDetector {
 	return &FailureDetector{election: election, client: client, peers: peers, timings: timings, network: network}

@@ -6,8 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
-
+	"github.com/baton-ha/baton/node/internal/cluster/clustertest"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/netutil"
@@ -23,28 +22,29 @@ func (f suspects) Suspect(id core.NodeID) bool {
 	return true
 }
 
+type allowedPeers []peer.Peer
+
+func (p allowedPeers) Allowed() []peer.Peer { return p }
+
 func TestFailureDetector(t *testing.T) {
 	ln, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	links := testPeers(3)
+	links := clustertest.Peers(3)
 	links[1].Addr, links[2].Addr = ln.Addr().String(), "127.0.0.1:1"
-	peers := NewPeerList(peer.Config{ID: "node1", Peers: links}, StoredPeers{}, &peerSetter{}, zerolog.Nop())
-	if err := peers.Start(testConfiguration(3)); err != nil {
-		t.Fatal(err)
-	}
+	peers := allowedPeers(links)
 	timings := core.Timing{Heartbeat: 4 * time.Millisecond, MinElection: time.Minute}
-	var link testLink
+	var link clustertest.Link
 
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	NewFailureDetector(suspects(func(id core.NodeID) {
 		t.Errorf("%s accepts connections", id)
-	}), link.client(), peers, timings, netutil.System{}).ConnectionLost(ctx, "node2")
+	}), link.Client(), peers, timings, netutil.System{}).ConnectionLost(ctx, "node2")
 	NewFailureDetector(suspects(func(id core.NodeID) {
 		t.Errorf("%s does not lead", id)
-	}), link.client(), peers, timings, netutil.System{}).ConnectionLost(t.Context(), "node3")
+	}), link.Client(), peers, timings, netutil.System{}).ConnectionLost(t.Context(), "node3")
 
 	if err := ln.Close(); err != nil {
 		t.Fatal(err)
@@ -56,7 +56,7 @@ func TestFailureDetector(t *testing.T) {
 		if refused++; refused == 3 {
 			cancel()
 		}
-	}), link.client(), peers, timings, netutil.System{}).ConnectionLost(ctx, "node2")
+	}), link.Client(), peers, timings, netutil.System{}).ConnectionLost(ctx, "node2")
 	if refused < 3 {
 		t.Errorf("suspected %d times", refused)
 	}

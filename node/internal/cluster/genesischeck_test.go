@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/cluster/clustertest"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 )
 
@@ -22,11 +23,11 @@ func (p chainPeer) ChainIdentity() peerapi.ChainIdentity { return p.chain }
 
 func TestGenesisCheck(t *testing.T) {
 	local := peerapi.ChainIdentity{ChainID: "test", Genesis: block.Hash{1}}
-	var link testLink
-	link.set("node2", chainPeer{chain: peerapi.ChainIdentity{ChainID: "other", Genesis: block.Hash{2}}})
-	link.set("node3", chainPeer{chain: local})
-	link.set("node4", chainPeer{chain: peerapi.ChainIdentity{ChainID: "test", Genesis: block.Hash{3}}})
-	g := NewGenesisChecker(local, link.client(), zerolog.Nop())
+	var link clustertest.Link
+	link.Set("node2", chainPeer{chain: peerapi.ChainIdentity{ChainID: "other", Genesis: block.Hash{2}}})
+	link.Set("node3", chainPeer{chain: local})
+	link.Set("node4", chainPeer{chain: peerapi.ChainIdentity{ChainID: "test", Genesis: block.Hash{3}}})
+	g := NewGenesisChecker(local, link.Client(), zerolog.Nop())
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), genesisInterval/2)
 		defer cancel()

@@ -12,10 +12,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 )
 
-// Inspector requests diagnostic information on a topic from one node. *peerapi.Client implements it.
-type Inspector interface {
-	Inspect(ctx context.Context, id string, topic adminapi.Topic) (json.RawMessage, error)
-}
+// InspectFunc requests diagnostic information on a topic from one node, as peerapi.Client.Inspect does.
+type InspectFunc func(ctx context.Context, id string, topic adminapi.Topic) (json.RawMessage, error)
 
 // Timeouts for an inspection. A checkup may have to wait out several lost packets. The other topics may have to wait
 // for one unresponsive peer to time out.
@@ -25,7 +23,7 @@ const (
 )
 
 // Inspect queries all nodes about a topic in parallel, and returns their responses sorted by id.
-func Inspect(ctx context.Context, through Inspector, nodes []peer.Peer, topic adminapi.Topic) []adminapi.Inspection {
+func Inspect(ctx context.Context, inspect InspectFunc, nodes []peer.Peer, topic adminapi.Topic) []adminapi.Inspection {
 	limit := inspectTimeout
 	if topic == adminapi.TopicDiagnostics {
 		limit = diagnosticsTimeout
@@ -36,7 +34,7 @@ func Inspect(ctx context.Context, through Inspector, nodes []peer.Peer, topic ad
 	var requests sync.WaitGroup
 	for i, p := range nodes {
 		requests.Go(func() {
-			resp, err := through.Inspect(ctx, p.ID, topic)
+			resp, err := inspect(ctx, p.ID, topic)
 			out[i] = adminapi.Inspection{ID: p.ID, Addr: p.Addr, Result: resp}
 			if err != nil {
 				out[i].Error = err.Error()

@@ -57,8 +57,8 @@ const (
 
 // LatencyMonitor measures this node's network latency and execution time, and compares them with those reported by the
 // other voters (PROTOCOL R22). Every node evaluates itself regardless of its role, so a slow leader is still marked as
-// slow after it steps down, and the fastest voter is never marked as slow. The zero value has no measurements, and must
-// be initialized with Connect. LatencyMonitor is safe for concurrent use.
+// slow after it steps down, and the fastest voter is never marked as slow. It is safe
+// for concurrent use.
 type LatencyMonitor struct {
 	cfg    LatencyConfig
 	result atomic.Pointer[latencyResult]
@@ -84,7 +84,7 @@ type LatencyConfig struct {
 	Election interface{ Status() core.Status } // *driver.Node
 	Link     interface{ Stats() peer.Stats }   // *peer.Link
 	Client   *peerapi.Client
-	Peers    *StatusPoller
+	Peers    *Reports
 }
 
 type latencySample struct {
@@ -105,23 +105,18 @@ type latencyResult struct {
 	yielded     time.Time                // when it last gave up leadership for being slow
 }
 
-// Connect sets the dependencies. Call it before Run.
-func (lm *LatencyMonitor) Connect(cfg LatencyConfig) {
-	lm.cfg = cfg
-	lm.pings = map[string][]latencySample{}
-	lm.wake = make(chan struct{}, 1)
+// NewLatencyMonitor returns a LatencyMonitor that has no measurements yet.
+func NewLatencyMonitor(cfg LatencyConfig) *LatencyMonitor {
+	return &LatencyMonitor{cfg: cfg, pings: map[string][]latencySample{}, wake: make(chan struct{}, 1)}
 }
 
 func (lm *LatencyMonitor) latestResult() *latencyResult {
 	return cmp.Or(lm.result.Load(), &latencyResult{})
 }
 
-// slowStatus returns the reason why this node is slow, or "" if it is not, and whether it should leave leadership to a
-// faster node. A nil LatencyMonitor is never slow.
-func (lm *LatencyMonitor) slowStatus() (reason string, yields bool) {
-	if lm == nil {
-		return "", false
-	}
+// SlowStatus returns the reason why this node is slow, or "" if it is not, and whether it should leave leadership to a
+// faster node.
+func (lm *LatencyMonitor) SlowStatus() (reason string, yields bool) {
 	r := lm.latestResult()
 	return r.slow, r.yields
 }

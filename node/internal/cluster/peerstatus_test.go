@@ -7,6 +7,9 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/cluster/clustertest"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -45,26 +48,46 @@ func (s *statusNode) Members() []driver.Member { // only called by Run
 	return []driver.Member{{ID: "node2", Alive: s.alive}}
 }
 
+type fixedChain struct{ st *statemachine.State }
+
+func (c fixedChain) State() *statemachine.State { return c.st }
+
+// newChain returns a chain that has only its genesis block.
+func newChain(t *testing.T) fixedChain {
+	t.Helper()
+	ex, err := statemachine.New(&chain.Genesis{
+		ChainID: "test", ChainVersion: chain.LedgerVersion, Created: time.Unix(1_700_000_000, 0).UTC(),
+		Processor: chain.Processor{PublicKey: chain.PublicKey(clustertest.Key(1))},
+	}, chain.Ledger())
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, st, err := ex.Genesis(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fixedChain{st}
+}
+
 // TestPeerStatus checks the cluster status that node1 assembles. node1 is at height 95, the leader node2 is at 100,
 // node3 is at 90, and node4 does not respond.
 func TestPeerStatus(t *testing.T) {
-	var link testLink
-	link.set("node2", statusPeer{status: api.NodeReport{State: api.StateLeader, Height: 100}})
-	link.set("node3", statusPeer{status: api.NodeReport{State: api.StateFollower, Height: 90}})
+	var link clustertest.Link
+	link.Set("node2", statusPeer{status: api.NodeReport{State: api.StateLeader, Height: 100}})
+	link.Set("node3", statusPeer{status: api.NodeReport{State: api.StateFollower, Height: 90}})
 	events := make(chan api.Event, 10)
 	self := &statusNode{alive: true}
-	_, st := newState(t)
 	p := NewStatusPoller(StatusConfig{
-		Clocks: NewClockMonitor(ClockMonitorConfig{}), Leaders: NewLeaderHistory(time.Now()),
-		Self: self, Election: statusElection{self}, Chain: &upgradeNode{st: st},
-		View: viewOf(&replication.View{Leader: "node2"}), Lease: 200 * time.Millisecond,
-		Events: publisher(func(e api.Event) {
+		Clocks: NewClockMonitor(ClockMonitorConfig{}), Leaders: NewLeaderLog(time.Now()),
+		Self: self, Election: statusElection{self}, Chain: newChain(t),
+		View: clustertest.View(&replication.View{Leader: "node2"}), Lease: 200 * time.Millisecond,
+		Events: clustertest.Publisher(func(e api.Event) {
 			select {
 			case events <- e:
 			default:
 			}
 		}),
-	}, link.client())
+	}, NewReports(), link.Client())
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	done := make(chan struct{})
@@ -74,7 +97,7 @@ func TestPeerStatus(t *testing.T) {
 	}()
 	lags := map[string]block.Height{"node1": 5, "node2": 0, "node3": 10, "node4": 0}
 	complete := false
-	for c := range p.Watch(ctx) {
+	for c := range p.WatchCluster(ctx) {
 		if complete = len(c.Members) == 4 && c.LeaseFullMs == 200; !complete {
 			t.Fatalf("%+v", c)
 		}
@@ -96,6 +119,6 @@ func TestPeerStatus(t *testing.T) {
 	}
 	cancel()
 	<-done
-	for range p.Watch(t.Context()) { // already closed, because Run has returned
+	for range p.WatchCluster(t.Context()) { // already closed, because Run has returned
 	}
 }

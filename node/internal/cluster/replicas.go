@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -115,4 +116,27 @@ func (t *ReplicaTracker) Reports() (reports []ReplicaReport) {
 		}
 	}
 	return reports
+}
+
+// MergeReplicaLists merges the members' responses to [adminapi.TopicReplicas], and keeps the latest report from each
+// replica. It also returns the IDs of the members that did not send a list.
+func MergeReplicaLists(members []adminapi.Inspection) (all adminapi.ReplicaList, silent []string) {
+	latest := map[replicaKey]api.Replica{}
+	for _, member := range members {
+		var list adminapi.ReplicaList
+		if member.Error != "" || json.Unmarshal(member.Result, &list) != nil {
+			silent = append(silent, member.ID)
+			continue
+		}
+		all.Overflow = all.Overflow || list.Overflow
+		all.WarmupMs = max(all.WarmupMs, list.WarmupMs)
+		for _, r := range list.Replicas {
+			key := replicaKeyOf(r)
+			if old, known := latest[key]; !known || r.ReportAgeMs < old.ReportAgeMs {
+				latest[key] = r
+			}
+		}
+	}
+	all.Replicas = slices.SortedFunc(maps.Values(latest), compareReplicas)
+	return all, silent
 }

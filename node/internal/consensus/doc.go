@@ -31,8 +31,8 @@
 //
 //   - internal/recovery and internal/archive/import.go write to the chain while no election is running, so no majority
 //     checks their writes (rules F).
-//   - bootstrap.go decides when a chain may be bootstrapped. A second bootstrap would sign the same heights again
-//     (R26).
+//   - internal/processor/bootstrap.go decides when a chain may be bootstrapped. A second bootstrap would sign the
+//     same heights again (R26).
 //   - internal/execution passes committed blocks to the signer in order, each with the key for its height
 //     ([execution.Engine.Finalize]). At startup it rejects a chain that is missing its latest signed block
 //     (restore.go).

@@ -98,7 +98,7 @@ func TestRestartResumesInterruptedCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]*checkpointer{
-		"processor": New(cfg, restored).checkpointer, "replica": follower.checkpointer,
+		"processor": newEngine(cfg, restored).checkpointer, "replica": follower.checkpointer,
 	} {
 		if len(c.queue) != 1 || (<-c.queue).Height() != due {
 			t.Errorf("the %s has not queued the checkpoint at height %d", name, due)
@@ -118,7 +118,7 @@ func TestRehearsalStartsBetweenCheckpoints(t *testing.T) {
 				w.saveState(st)
 			}
 		}
-		start, err := w.engineWith(cfg, st).rehearsalStart(t.Context(), st, rehearsed)
+		start, err := w.engineWith(cfg, st).StateBefore(t.Context(), st, rehearsed)
 		if err != nil {
 			t.Fatal(err)
 		}

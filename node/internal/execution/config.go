@@ -16,7 +16,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
-	"github.com/baton-ha/baton/node/internal/consensus/trace"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pkg/pubsub"
@@ -24,8 +23,8 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Config contains the settings and dependencies of an Engine. Restore needs only the fields up to and including
-// Logger.
+// Config contains the settings and dependencies of an Engine. [Restore] needs only the fields up to and including
+// Interrupt.
 type Config struct {
 	settings.Sections
 	// ID is this node's name. It is recorded as the proposer of the blocks that this node builds.
@@ -35,6 +34,10 @@ type Config struct {
 	Store    *blockstore.Store
 	Executor *statemachine.Executor
 	Logger   zerolog.Logger
+
+	// MayObserve is set if this node is not a voter. Its binary may then contain only a future application version,
+	// which cannot execute the current blocks (PROTOCOL U4).
+	MayObserve bool
 
 	// Status, if not nil, receives progress messages during a slow startup. Closing Interrupt aborts the startup.
 	Status    func(string)
@@ -51,16 +54,12 @@ type Config struct {
 	Monitor *health.Monitor
 	Metrics prometheus.Registerer
 
-	// MayObserve is set if this node is not a voter. Its binary may then contain only a future application version,
-	// which cannot execute the current blocks (PROTOCOL U4).
-	MayObserve bool
-
 	// Backpressure limits how far execution may run ahead of the finalizer. The zero value selects the defaults.
 	Backpressure Backpressure
 	// Growth limits how fast the chain grows.
 	Growth *mempool.Limiter
-	// Trace, if not nil, records block signatures.
-	Trace *trace.Writer
+	// Signatures provides the signature that makes a committed block final.
+	Signatures *consensus.Signatures
 
 	// View is the latest replication status published by the owner loop.
 	View *pubsub.Value[replication.View]
@@ -103,14 +102,14 @@ type Disk interface {
 }
 
 // Backups reports a processor's backup progress, so that blocks are not pruned before they are backed up.
-// *cluster.Backups implements it.
+// *tracker.Tracker implements it.
 type Backups interface {
 	// RetentionHeight returns the height of the lowest block that must be kept until it is backed up, or false if there
 	// is none. After a snapshot install, the height may be below the node's oldest block.
 	RetentionHeight() (block.Height, bool)
 }
 
-// Cluster provides the cluster-wide settings that the leader needs to build blocks. *processor.Node implements it.
+// Cluster provides the cluster-wide settings that the leader needs to build blocks.
 type Cluster interface {
 	// FoundedTerm returns the term in which disaster recovery formed this cluster, or 0 for the chain's original
 	// cluster.

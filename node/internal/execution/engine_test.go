@@ -25,7 +25,7 @@ func TestEngineStandalone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := New(cfg, restored)
+	e := newEngine(cfg, restored)
 	r.propose = func(b *block.Block, proposed func(error)) {
 		w.events[b.Hash()] = e.Result(b.Hash()).Events
 		w.commit(b)

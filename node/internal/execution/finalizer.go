@@ -10,7 +10,6 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain/statemachine"
-	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
@@ -22,7 +21,6 @@ type finalizer struct {
 	cfg          *Config
 	states       *stateCache
 	final        *FinalChain
-	signatures   *consensus.Signatures
 	checkpointer *checkpointer
 	events       eventCounter
 	wake         chan struct{}
@@ -49,10 +47,6 @@ type finalTask struct {
 func newFinalizer(cfg *Config, states *stateCache, final *FinalChain, c *checkpointer) *finalizer {
 	return &finalizer{
 		cfg: cfg, states: states, final: final, checkpointer: c, events: newEventCounter(cfg),
-		signatures: consensus.NewSignatures(consensus.SignerConfig{
-			Keys: cfg.Keys, Store: cfg.Store, Final: final, Loop: cfg.Loop, View: cfg.View, Trusted: cfg.Trusted,
-			Repairer: cfg.Repairer, Trace: cfg.Trace, Logger: cfg.Logger,
-		}),
 		wake: make(chan struct{}, 1),
 	}
 }
@@ -123,12 +117,12 @@ func (f *finalizer) publish(ctx context.Context, t finalTask) error {
 		return err
 	}
 	replaced := func() bool { return f.states.isStale(t.generation) }
-	signature, err := f.signatures.Await(ctx, t.ref, st.Signers(), replaced)
+	signature, err := f.cfg.Signatures.Await(ctx, t.ref, st.Signers(), replaced)
 	if err != nil || !f.storeSignature(t, signature) {
 		return err
 	}
 	f.final.add(block.Final{Block: b, Signature: signature, CTerm: uint64(t.commitTerm)}, st)
-	f.signatures.ForgetUpTo(t.ref.Height)
+	f.cfg.Signatures.ForgetUpTo(t.ref.Height)
 	size := b.Size() + st.ResultBytes()
 	f.states.evictBelow(t.ref.Height, size)
 	if b.Header.Proposer != f.cfg.ID { // this node's own blocks were already counted in Engine.resolveProposal

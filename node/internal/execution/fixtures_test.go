@@ -187,7 +187,7 @@ func (w *chainFixture) engineWith(cfg Config, final *statemachine.State, cached 
 	for _, st := range cached {
 		states.put(st, 0)
 	}
-	return New(cfg, &RestoredChain{Final: NewFinalChain(w.store, genesis, final), states: states})
+	return newEngine(cfg, &RestoredChain{Final: NewFinalChain(w.store, genesis, final), states: states})
 }
 
 // child returns a child block such as only a faulty executor would build. Its state root is the parent's, with root
@@ -304,4 +304,13 @@ func (r *recorder) errors() []error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return append(slices.Clone(r.failed), r.corrupted...)
+}
+
+// newEngine creates an Engine together with its signer, as a processor does.
+func newEngine(cfg Config, r *RestoredChain) *Engine {
+	cfg.Signatures = consensus.NewSignatures(consensus.SignerConfig{
+		Keys: cfg.Keys, Store: cfg.Store, Final: r.Final, Loop: cfg.Loop, View: cfg.View, Trusted: cfg.Trusted,
+		Repairer: cfg.Repairer, Logger: cfg.Logger,
+	})
+	return New(cfg, r)
 }

@@ -126,7 +126,7 @@ func (s *Snapshot) Begin() *blockstore.SnapshotInstall {
 	e.states.reset(s.state)
 	e.queuedFinal = b.Header.Height
 	e.finalizer.push(finalTask{ref: replication.Ref{Height: b.Header.Height, Hash: b.Hash()}, install: s})
-	e.Signatures().Wake() // the finalizer may be waiting for the signature of a replaced block
+	e.cfg.Signatures.Wake() // the finalizer may be waiting for the signature of a replaced block
 	return s.install
 }
 
@@ -139,7 +139,7 @@ func (f *finalizer) publishSnapshot(ctx context.Context, s *Snapshot) {
 	}
 	b := s.install.Final.Block
 	f.final.install(s.install.Final, s.state)
-	f.signatures.ForgetUpTo(b.Header.Height)
+	f.cfg.Signatures.ForgetUpTo(b.Header.Height)
 	f.cfg.Observer.Installed(b, s.state)
 	f.cfg.Logger.Info().Uint64("height", uint64(b.Header.Height)).Stringer("hash", b.Hash()).
 		Msg("installed snapshot; the skipped blocks will be backfilled in the background")

@@ -41,7 +41,25 @@ func (e *Engine) TryMigrate(ctx context.Context, on replication.Ref, version str
 	})
 }
 
-var errTrialHung = errors.New("the trial migration timed out and appears to be hung")
+var (
+	errTrialHung    = errors.New("the trial migration timed out and appears to be hung")
+	errTrialRunning = errors.New("an earlier trial migration is still running")
+)
+
+// ReserveTrial waits until no trial migration is running. Until release is called, no trial starts, and no stored state
+// is pruned.
+func (e *Engine) ReserveTrial(ctx context.Context) (release func(), _ error) {
+	select {
+	case e.trial <- struct{}{}:
+	case <-ctx.Done():
+		return nil, errTrialRunning
+	}
+	releaseStates := e.final.HoldStates()
+	return func() {
+		releaseStates()
+		<-e.trial
+	}, nil
+}
 
 // runTrial calls try with a time limit, under the supervisor, while holding semaphore.
 //
@@ -62,7 +80,7 @@ func (e *Engine) runTrial(
 	select {
 	case semaphore <- struct{}{}:
 	case <-ctx.Done():
-		return peerapi.TrialResult{}, errors.New("an earlier trial migration is still running")
+		return peerapi.TrialResult{}, errTrialRunning
 	}
 	type result struct {
 		trial peerapi.TrialResult

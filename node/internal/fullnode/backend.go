@@ -33,9 +33,25 @@ import (
 const subscriberBuffer = 2 * api.MaxBatchSize
 
 // Backend provides the public methods that processors and replicas have in common. Both embed it.
+// [Node.Connect] sets the Reader, and [Node.Serve] sets the components that the role provides.
 type Backend struct {
 	*reads.Reader
+	server.StatusReporter
+	server.Submitter
+	server.ClusterReporter
+	server.UpgradeReporter
 	node *Node
+}
+
+// Submit submits a transaction, and returns once it is final on this node or has failed.
+func (b *Backend) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
+	got := b.SubmitAll(ctx, []*block.Tx{tx}, api.WaitFinal)[0]
+	return got.Receipt, got.Err
+}
+
+// SubmitAll parses transactions that originate in this process, and submits them; see [server.Submitter].
+func (b *Backend) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
+	return b.SubmitParsed(ctx, b.node.Executor.ParseRequest(txs), wait)
 }
 
 // Kill simulates a crash by stopping the node without transferring leadership. It is meant for application tests.
@@ -114,9 +130,6 @@ func (b *Backend) AddService(s Service) error {
 
 // FinalChain gives an indexer access to this node's final blocks.
 func (b *Backend) FinalChain() *execution.FinalChain { return b.node.Final }
-
-// Leaders returns the history of leaders that this node has observed since it started.
-func (b *Backend) Leaders() api.Leaders { return b.node.Leaders.Leaders(b.node.cfg.ID, time.Now()) }
 
 // Reload implements server.AdminNode by calling Config.Reload.
 func (b *Backend) Reload(ctx context.Context) (adminapi.ReloadResult, error) {
@@ -251,7 +264,7 @@ func BoolToFloat(ok bool) float64 {
 
 func (n *Node) collectMetrics(s Samples) {
 	s.Gauge("ready", "1 while the node can serve reads and get transactions to the leader.",
-		BoolToFloat(n.role.Node.Ready() == nil))
+		BoolToFloat(n.Backend.Ready() == nil))
 	s.Gauge("code_missing",
 		"1 while this binary lacks the code version that the next block requires. Install the newer binary.",
 		BoolToFloat(n.CheckAppVersion() != nil))

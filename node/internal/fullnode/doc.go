@@ -3,6 +3,7 @@
 // them through election and replication, and a replica (package replica) fetches the blocks that the processors have
 // signed.
 //
-// The owner of a [Node] calls [Open], restores the final chain and calls [Node.Connect]. It then calls StartTasks, Run,
-// Drain, CloseServers and Stop, in that order, and finally closes Store. It skips Drain after a failure.
+// The owner of a [Node] calls [Open], restores the final chain, and calls [Node.Connect] and [Node.Serve]. It then
+// calls StartTasks, Run, Drain, CloseServers and Stop, in that order, and finally closes Store. It skips Drain after a
+// failure.
 package fullnode

@@ -21,8 +21,8 @@ import (
 // CheckHealth implements health.Source. It combines the problems specific to the node's Role with the problems that any
 // node can have.
 func (n *Node) CheckHealth(now time.Time) []api.Problem {
-	c := n.role.Node.Cluster()
-	problems := slices.Concat(n.role.Health.CheckHealth(now), n.Backend.CheckHealth(now),
+	c := n.Backend.Cluster()
+	problems := slices.Concat(n.health.CheckHealth(now), n.Backend.CheckHealth(now),
 		health.BinaryMismatch(&c, n.Fingerprints))
 	if err := n.CheckAppVersion(); err != nil && !errors.Is(err, execution.ErrNoState) {
 		p := health.NewProblem(api.ReasonCodeMissing, "%v", err)
@@ -125,7 +125,7 @@ func (n *Node) registerMetrics() {
 }
 
 func (n *Node) collectHealth(s Samples) {
-	c := n.role.Node.Cluster()
+	c := n.Backend.Cluster()
 	resilience := health.Assess(&c)
 	s.Gauge("verdict", "Verdict of `baton status` on this node: 0 is OK, 1 a warning, 2 critical.",
 		float64(c.Verdict.Level.ExitStatus()))

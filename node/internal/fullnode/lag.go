@@ -44,7 +44,7 @@ func (t *lagTracker) observe(now time.Time, leader block.Height) block.Height {
 // returns 0 if the node keeps up, or is not in contact with a leader. The health monitor calls it twice a second, which
 // keeps the samples of the leader's height up to date.
 func (n *Node) BlocksBehind() block.Height {
-	leader, inContact := n.role.Node.LeaderHeight()
+	leader, inContact := n.role.Remote.LeaderHeight()
 	if !inContact {
 		return 0
 	}

@@ -47,7 +47,7 @@ type Node struct {
 	Executor *statemachine.Executor
 	Repairer *repair.Repairer
 	Events   pubsub.Topic[api.Event] // events for API subscribers
-	Leaders  *cluster.LeaderHistory
+	Leaders  *cluster.LeaderLog
 	Metrics  *prometheus.Registry
 	Monitor  *health.Monitor
 	Replicas cluster.ReplicaTracker // the replicas that report to this node
@@ -56,15 +56,18 @@ type Node struct {
 
 	// These fields are set by Connect.
 	Final     *execution.FinalChain
-	History   *lookup.History
+	Lookup    *lookup.Finder
 	Scrubber  *repair.Scrubber
 	Installer *catchup.Installer
 	Backfill  *catchup.Backfill
 	Sync      *fastsync.Server
 	role      Role
-	server    *server.Server
-	admin     *server.Admin
-	services  []Service
+
+	// These fields are set by Serve.
+	health   health.Source
+	server   *server.Server
+	admin    *server.Admin
+	services []Service
 
 	upgradeTo      atomic.Pointer[string] // see Backend.UpgradeTo
 	pendingRestart atomic.Pointer[[]string]
@@ -85,25 +88,11 @@ type Node struct {
 	readersAddr atomic.Pointer[net.Addr]    // see serveReaders
 }
 
-// Role contains the components that differ between a processor and a replica.
+// Role contains the components through which a processor or a replica follows the chain.
 type Role struct {
-	// API and Admin are what the node serves on its HTTP API and on its admin socket.
-	API   server.Backend
-	Admin server.AdminBackend
-	// Node is the processor or replica itself.
-	Node interface {
-		Ready() error
-		// LeaderHeight returns the leader's height, or false if this node is not in contact with a leader.
-		LeaderHeight() (block.Height, bool)
-		CheckFork() error
-		Cluster() api.Cluster
-		// Disabled returns the message types that operators have disabled for the given application version.
-		Disabled(version string) []string
-		// Submit submits a transaction, and returns when it is final.
-		Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error)
-	}
 	Follower catchup.Follower
-	Health   health.Source
+	// Fork is nil on a processor.
+	Fork reads.ForkDetector
 	// Election, Members and Backups are nil on a replica.
 	Election catchup.Election
 	Members  catchup.Members
@@ -113,6 +102,8 @@ type Role struct {
 		lookup.Remote
 		catchup.Archive
 		reads.Leader
+		// LeaderHeight returns the leader's height, or false if this node is not in contact with a leader.
+		LeaderHeight() (block.Height, bool)
 	}
 	// Blocks fetches individual blocks, and Snapshots fetches snapshots. Create both with NewSyncClient.
 	Blocks, Snapshots *fastsync.Client
@@ -122,7 +113,7 @@ type Role struct {
 // must be valid, and the returned Node keeps a reference to it.
 func Open(cfg *Config, files FDLimits, check DirCheck) (_ *Node, err error) {
 	n := &Node{
-		Leaders: cluster.NewLeaderHistory(time.Now()), Metrics: prometheus.NewRegistry(),
+		Leaders: cluster.NewLeaderLog(time.Now()), Metrics: prometheus.NewRegistry(),
 		cfg: cfg, files: files,
 		started: make(chan struct{}), fatal: make(chan error, 1),
 	}
@@ -227,12 +218,12 @@ func (n *Node) Signers() block.Signers {
 }
 
 // Connect creates the components that depend on the final chain or on the node's Role. It does not start anything.
-func (n *Node) Connect(final *execution.FinalChain, role Role) (err error) {
+func (n *Node) Connect(final *execution.FinalChain, role Role) {
 	cfg, genesis := n.cfg, final.Genesis().Hash()
 	n.Final = final
 	n.role = role
 	n.Repairer.Connect(final, role.Blocks)
-	n.History = lookup.NewHistory(lookup.Config{
+	n.Lookup = lookup.NewFinder(lookup.Config{
 		Store: n.Store, Chain: final, Repairer: n.Repairer, Remote: role.Remote, Blocks: role.Blocks,
 		Logger: n.Logger("lookup"),
 	})
@@ -240,8 +231,8 @@ func (n *Node) Connect(final *execution.FinalChain, role Role) (err error) {
 	n.Installer = catchup.NewInstaller(cfg.Sync, n.CatchupDeps())
 	n.Backfill = catchup.NewBackfill(n.CatchupDeps())
 	n.Backend.Reader = reads.New(reads.Config{
-		Store: n.Store, Final: final, History: n.History, Executor: n.Executor, Repairer: n.Repairer,
-		Leader: role.Remote, Node: role.Node, Supervisor: cfg.Supervisor, Logger: cfg.Logger,
+		Store: n.Store, Final: final, Lookup: n.Lookup, Executor: n.Executor, Repairer: n.Repairer,
+		Leader: role.Remote, Fork: role.Fork, Supervisor: cfg.Supervisor, Logger: cfg.Logger,
 	})
 	n.Sync = fastsync.NewServer(fastsync.ServerConfig{
 		Store: n.Store, Chain: final, Signers: final, Cluster: n, Repairer: n.Repairer,
@@ -249,11 +240,25 @@ func (n *Node) Connect(final *execution.FinalChain, role Role) (err error) {
 		Logger: n.Logger("sync"),
 	})
 	n.sampleHistory()
+}
+
+// Serve creates the HTTP API and the admin socket, after [Node.Connect]. public and admin contain the areas that differ
+// between a processor and a replica, and Serve adds the rest. problems reports the health problems that are specific to
+// the role. Serve does not start anything.
+func (n *Node) Serve(public server.Backend, admin server.AdminBackend, problems health.Source) (err error) {
+	b := n.Backend
+	b.StatusReporter, b.Submitter = public.StatusReporter, public.Submitter
+	b.ClusterReporter, b.UpgradeReporter = public.ClusterReporter, public.UpgradeReporter
+	public.BlockReader, public.AccountReader = b.Reader, b.Reader
+	public.StateReader, public.MapReader = b.Reader, b.Reader
+	public.Application, public.EventSource, public.MetricsSource = b, b, b
+	admin.AdminNode, admin.Exporter, admin.Importer = b, b.Reader, b
+	n.health = problems
 	n.registerMetrics()
-	if n.server, err = server.New(cfg.apiConfig(), role.API, n.Executor, n.Logger("api")); err != nil {
+	if n.server, err = server.New(n.cfg.apiConfig(), public, n.Executor, n.Logger("api")); err != nil {
 		return fmt.Errorf("api: %w", err)
 	}
-	n.admin = server.NewAdmin(cfg.DataDir, role.Admin, n.Logger("admin"))
+	n.admin = server.NewAdmin(n.cfg.DataDir, admin, n.Logger("admin"))
 	n.admin.ServeAPI(n.server)
 	return nil
 }
@@ -425,7 +430,7 @@ func (n *Node) serveReaders(ctx context.Context) error {
 // handleSync serves blocks and states on sync.listen. A replica on a dead fork refuses, so that other replicas do not
 // copy its blocks.
 func (n *Node) handleSync(w http.ResponseWriter, r *http.Request) {
-	if err := n.role.Node.CheckFork(); err != nil {
+	if err := n.Backend.CheckFork(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/ed25519"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 )
@@ -23,8 +22,4 @@ func (s senderBackend) Chain(context.Context) (client.Chain, error) {
 
 func (s senderBackend) Account(ctx context.Context, pub ed25519.PublicKey) (api.Account, error) {
 	return s.Backend.Account(ctx, [32]byte(pub), false)
-}
-
-func (s senderBackend) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
-	return s.node.role.Node.Submit(ctx, tx)
 }

@@ -6,7 +6,12 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/node/internal/backup/tracker"
+	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/fullnode"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/reads"
+	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
@@ -15,29 +20,33 @@ import (
 // timestamps are out of order by more than a minute.
 const maxBackupClockOffset = 30 * time.Second
 
-// SetBackedUp changes Config.BackedUp.
-func (n *Node) SetBackedUp(on bool) { n.backups.SetExpected(on) }
-
-// SetBackupRecipient changes Config.BackupRecipient.
-func (n *Node) SetBackupRecipient(recipient string) {
-	n.backupKey.Store(new(adminapi.BackupKeyID(recipient)))
+// backupSource gives `baton backup` access to this node's chain. It implements [server.Backups].
+type backupSource struct {
+	*reads.Reader
+	fullNode *fullnode.Node
+	tracker  *tracker.Tracker
+	clocks   *cluster.ClockMonitor
+	status   *statusReporter
+	poller   *cluster.StatusPoller
+	agent    *recovery.Agent
 }
 
 // BackupStatus implements server.Backups.
-func (n *Node) BackupStatus(context.Context) (adminapi.BackupStatus, error) {
-	offset, _ := n.clocks.Offset()
-	signed, _ := n.store.SignerRecord()
-	base := max(n.store.Base(), 1)
-	versions := n.finals.State().Versions()
+func (b *backupSource) BackupStatus(context.Context) (adminapi.BackupStatus, error) {
+	offset, _ := b.clocks.Offset()
+	store, final := b.fullNode.Store, b.fullNode.Final
+	signed, _ := store.SignerRecord()
+	versions := final.State().Versions()
+	uptime := time.Since(b.status.start)
 	s := adminapi.BackupStatus{
-		ID: n.cfg.ID, Cluster: block.Hash(n.fullNode.ClusterID()), Genesis: n.finals.Genesis().Hash(),
-		Joined: n.store.SyncedTerm() > 0, Ready: n.Ready() == nil && offset.Abs() < maxBackupClockOffset,
-		Blocks: block.HeightRange{From: base, To: signed}, Rotations: n.Signers().Rotations, Record: n.backups.Record(),
-		VersionFrom: versions[len(versions)-1].From, Lineage: n.agent.Lineage(),
-		Source:    n.fullNode.Executor.GenesisSource(),
-		StartedAt: time.Now().Add(-time.Since(n.start)).UnixMilli(), // the clock may have been set since the start
+		ID: b.status.cfg.ID, Cluster: block.Hash(b.fullNode.ClusterID()), Genesis: final.Genesis().Hash(),
+		Joined: store.SyncedTerm() > 0, Ready: b.status.Ready() == nil && offset.Abs() < maxBackupClockOffset,
+		Blocks: block.HeightRange{From: max(store.Base(), 1), To: signed}, Rotations: b.Signers().Rotations,
+		Record: b.tracker.Record(), VersionFrom: versions[len(versions)-1].From, Lineage: b.agent.Lineage(),
+		Source:    b.fullNode.Executor.GenesisSource(),
+		StartedAt: time.Now().Add(-uptime).UnixMilli(), // the clock may have been set since the start
 	}
-	for _, m := range n.Cluster().Members {
+	for _, m := range b.poller.Cluster().Members {
 		if health.HasFreshReport(m) {
 			s.Exporting = max(s.Exporting, m.Exporting)
 		}
@@ -46,12 +55,12 @@ func (n *Node) BackupStatus(context.Context) (adminapi.BackupStatus, error) {
 }
 
 // ExportState implements server.Backups.
-func (n *Node) ExportState(ctx context.Context, w io.Writer) error {
-	defer n.backups.TrackExport(n.finals.Height())()
-	return n.Reader.ExportState(ctx, w)
+func (b *backupSource) ExportState(ctx context.Context, w io.Writer) error {
+	defer b.tracker.TrackExport(b.fullNode.Final.Height())()
+	return b.Reader.ExportState(ctx, w)
 }
 
 // RecordBackup implements server.Backups.
-func (n *Node) RecordBackup(_ context.Context, r adminapi.BackupRecord) error {
-	return n.backups.SetRecord(r)
+func (b *backupSource) RecordBackup(_ context.Context, r adminapi.BackupRecord) error {
+	return b.tracker.SetRecord(r)
 }

@@ -15,9 +15,13 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus"
+	"github.com/baton-ha/baton/node/internal/fullnode"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pkg/apierror"
+	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
@@ -112,14 +116,25 @@ func (c *Config) bootstrapBlocker(imported blockstore.ImportState) string {
 	return ""
 }
 
+// bootstrapper decides whether the election may start a new chain.
+type bootstrapper struct {
+	cfg      *Config
+	fullNode *fullnode.Node
+	raft     *driver.Node
+	client   *peerapi.Client
+	agent    *recovery.Agent
+	poller   *cluster.StatusPoller
+	status   *statusReporter
+}
+
 // evidenceOfChain returns what shows that the chain has already started, or "" if nothing does. view contains the
 // reports of this node and of the peers in its config. The cluster may have outgrown that list, so any other node that
 // holds the processor key counts too, provided that it belongs to a cluster.
-func (n *Node) evidenceOfChain(view *api.Cluster) string {
+func (b *bootstrapper) evidenceOfChain(view *api.Cluster) string {
 	if reason := health.BootstrapBlocker(view); reason != "" {
 		return reason
 	}
-	if others := n.agent.ClusterNodes(); len(others) > 0 {
+	if others := b.agent.ClusterNodes(); len(others) > 0 {
 		return others[0].ID + " is in a cluster"
 	}
 	return ""
@@ -127,78 +142,78 @@ func (n *Node) evidenceOfChain(view *api.Cluster) string {
 
 // checkGenesisState returns an error if this node would be unable to execute block 1 of a new chain. It could not fall
 // back on a snapshot either, because no other node would ever have a state to send.
-func (n *Node) checkGenesisState() error {
-	switch st := n.State(); {
+func (b *bootstrapper) checkGenesisState() error {
+	switch st := b.fullNode.Final.State(); {
 	case !st.IsPlaceholder():
 		return nil
-	case !n.ex.HasCode(st.ChainVersion()):
+	case !b.fullNode.Executor.HasCode(st.ChainVersion()):
 		return fmt.Errorf("%w: %q; this binary contains only %s, so it can only join a chain that has already started",
-			statemachine.ErrNoCode, st.ChainVersion(), strings.Join(n.ex.CodeVersions(), ", "))
+			statemachine.ErrNoCode, st.ChainVersion(), strings.Join(b.fullNode.Executor.CodeVersions(), ", "))
 	}
 	return fmt.Errorf(`%w: the application's Genesis function no longer produces the state that the "block0" section `+
 		"records; see operating/troubleshooting.md#block-0-has-changed",
 		chain.ErrBadGenesis)
 }
 
-// Bootstrap implements server.Operator. The proposer stores the permission to bootstrap, and any other node forwards
-// the request to the proposer.
-func (n *Node) Bootstrap(ctx context.Context) error {
-	view := n.peerStatus.PollCluster(ctx)
-	if reason := n.evidenceOfChain(&view); reason != "" {
+// Bootstrap implements [server.Bootstrapper]. The proposer stores the permission to bootstrap, and any other node
+// forwards the request to the proposer.
+func (b *bootstrapper) Bootstrap(ctx context.Context) error {
+	view := b.poller.PollCluster(ctx)
+	if reason := b.evidenceOfChain(&view); reason != "" {
 		return apierror.Rejected(fmt.Sprintf("%v: %s", ErrChainExists, reason))
 	}
-	if err := n.checkGenesisState(); err != nil {
+	if err := b.checkGenesisState(); err != nil {
 		return apierror.Rejected(err.Error())
 	}
-	proposer := n.cfg.InitialMembers()[0]
-	if proposer == n.cfg.ID {
-		return n.cfg.writePermission()
+	proposer := b.cfg.InitialMembers()[0]
+	if proposer == b.cfg.ID {
+		return b.cfg.writePermission()
 	}
-	err := n.client.Bootstrap(ctx, proposer)
+	err := b.client.Bootstrap(ctx, proposer)
 	if _, refused := errors.AsType[*api.Error](err); err == nil || refused {
 		return err
 	}
 	return apierror.Unavailable(fmt.Sprintf("cannot reach %s, the node that bootstraps the chain: %v", proposer, err))
 }
 
-// Bootstrap implements peerapi.Service. A request that a peer has forwarded is never forwarded again.
-func (p peerHandler) Bootstrap(ctx context.Context) error {
-	if proposer := p.node.cfg.InitialMembers()[0]; proposer != p.node.cfg.ID {
+// bootstrapForPeer handles a request that a peer has forwarded, which is never forwarded again.
+func (b *bootstrapper) bootstrapForPeer(ctx context.Context) error {
+	if proposer := b.cfg.InitialMembers()[0]; proposer != b.cfg.ID {
 		return apierror.Rejected(fmt.Sprintf(
-			"the config files list different nodes: the config of %s expects %s to bootstrap the chain", p.node.cfg.ID,
+			"the config files list different nodes: the config of %s expects %s to bootstrap the chain", b.cfg.ID,
 			proposer))
 	}
-	return p.node.Bootstrap(ctx)
+	return b.Bootstrap(ctx)
 }
 
-// watchBootstrapPermission watches the bootstrap permission file and reports its presence to the election, until this
+// watchPermission watches the bootstrap permission file and reports its presence to the election, until this
 // node has stored a cluster configuration or ctx is canceled. It deletes the file once the configuration is stored, or
 // as soon as another node reports that the chain already exists. The election gets no permission during
 // [Config.BootstrapDelay].
-func (n *Node) watchBootstrapPermission(ctx context.Context) {
-	started, cannotStart := time.Now(), n.checkGenesisState()
-	if cannotStart != nil && n.cfg.mayBootstrap() {
-		n.log.Error().Err(cannotStart).Msg("ignoring the permission to bootstrap")
+func (b *bootstrapper) watchPermission(ctx context.Context) {
+	started, cannotStart := time.Now(), b.checkGenesisState()
+	if cannotStart != nil && b.cfg.mayBootstrap() {
+		b.cfg.Logger.Error().Err(cannotStart).Msg("ignoring the permission to bootstrap")
 	}
 	for granted := false; ; {
 		ended := ctx.Err() != nil
-		listened := time.Since(started) >= n.cfg.BootstrapDelay
-		s, view := n.raft.Status(), n.Cluster()
+		listened := time.Since(started) >= b.cfg.BootstrapDelay
+		s, view := b.raft.Status(), b.poller.Cluster()
 		stored := s.DurableCfg.Version.Ver > 0
-		if stored || view.ConfigVersion == 0 && n.evidenceOfChain(&view) != "" {
+		if stored || view.ConfigVersion == 0 && b.evidenceOfChain(&view) != "" {
 			// A crash before this point is harmless: the file is ignored once a configuration is stored, and the next
 			// run deletes it.
-			if err := n.cfg.disk().Remove(n.cfg.permissionFile()); err != nil && !errors.Is(err, os.ErrNotExist) {
-				n.log.Error().Err(err).Msg(
+			if err := b.cfg.disk().Remove(b.cfg.permissionFile()); err != nil && !errors.Is(err, os.ErrNotExist) {
+				b.cfg.Logger.Error().Err(err).Msg(
 					"failed to remove the obsolete bootstrap permission file; delete it manually")
 				ended = true
 			}
 		}
-		permitted := !ended && cannotStart == nil && n.cfg.mayBootstrap()
-		n.bootstrapPermitted.Store(permitted)
+		permitted := !ended && cannotStart == nil && b.cfg.mayBootstrap()
+		b.status.bootstrapPermitted.Store(permitted)
 		if now := permitted && listened; now != granted {
 			granted = now
-			n.raft.Post(func(_ core.Instant, c *core.Core) { c.PermitBootstrap(now) })
+			b.raft.Post(func(_ core.Instant, c *core.Core) { c.PermitBootstrap(now) })
 		}
 		if stored || ended {
 			return

@@ -106,7 +106,7 @@ func TestFastSync(t *testing.T) {
 			if a, err := n.client.Receipt(ctx, c.cfgs[other].ID, peerapi.ReceiptQuery{Tx: r.Hash}); err != nil || !a.Found || a.Receipt != r {
 				t.Errorf("nonce %d, from another node: %+v %v, was %+v", nonce, a, err, r)
 			}
-			if f, err := n.oldBlocks.Block(ctx, r.Height); err != nil || f.Block.Hash() != r.BlockHash {
+			if f, err := n.others.oldBlocks.Block(ctx, r.Height); err != nil || f.Block.Hash() != r.BlockHash {
 				t.Errorf("block %d, from another node: %v", r.Height, err)
 			}
 		}

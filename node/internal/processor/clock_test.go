@@ -46,11 +46,11 @@ func leadWithWrongClock(t *testing.T, by time.Duration, tune func(*Config)) time
 	c.moveClock(0, by)
 	c.startAll()
 	for _, i := range []int{1, 2} {
-		c.nodes[i].health.RefuseLeadership(t.Context())
+		c.nodes[i].fitness.RefuseLeadership(t.Context())
 	}
 	c.until("it leads and has all clocks", func() bool {
 		n := c.nodes[0]
-		return n.Leading() && n.peerStatus.Report("node2").ClockMs > 0 && n.peerStatus.Report("node3").ClockMs > 0
+		return n.Leading() && n.poller.Report("node2").ClockMs > 0 && n.poller.Report("node3").ClockMs > 0
 	})
 	return c.nextBlockAhead(0)
 }
@@ -113,7 +113,7 @@ func TestClockIsBlamedOnlyByAMajority(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.startAll()
 		c.lead(0)
-		disputedBy := func(i int) string { return c.nodes[i].diagnostics(t.Context()).DisputedBy }
+		disputedBy := func(i int) string { return c.nodes[i].inspector.diagnostics(t.Context()).DisputedBy }
 		c.moveClock(1, -40*time.Second)
 		c.problem(1, api.ReasonClock, "40s behind the cluster's time")
 		if by := disputedBy(0); by != "" {

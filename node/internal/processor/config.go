@@ -13,10 +13,11 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/settings"
-	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/consensus/keyring"
 	"github.com/baton-ha/baton/node/internal/consensus/trace"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/fullnode"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
@@ -113,6 +114,15 @@ func (c Config) PeerLink() peer.Config {
 	return link
 }
 
+// KeyRing returns the settings of the node's processor keys, for [keyring.Open].
+func (c Config) KeyRing() keyring.Config {
+	c.applyMachine()
+	return keyring.Config{
+		Key: c.ProcessorKey, From: c.ProcessorKeyFrom, Disk: c.Machine.Disk, Dir: c.MetaDir, ID: c.ID,
+		NodeKey: c.NodeKey,
+	}
+}
+
 // electionPeers returns the ids and addresses of peers.
 func electionPeers(peers []peer.Peer) []core.Peer {
 	var out []core.Peer
@@ -135,8 +145,8 @@ func (c *Config) addSelfToPeers() {
 }
 
 // PeersFile returns the file in MetaDir that stores the keys and addresses of the node's latest configuration.
-func (c *Config) PeersFile() cluster.PeersFile {
-	return cluster.PeersFile{Disk: c.disk(), Dir: c.MetaDir, ID: c.ID}
+func (c *Config) PeersFile() membership.PeersFile {
+	return membership.PeersFile{Disk: c.disk(), Dir: c.MetaDir, ID: c.ID}
 }
 
 // fdBudget is the number of file descriptors that each component of the node may use.

@@ -16,7 +16,8 @@
 //	                                            raftify elects the leader
 //
 // Package consensus is the core on which the guarantees depend, and package fullnode contains the components that a
-// processor shares with a replica. This package wires the components together, and starts and stops them.
+// processor shares with a replica. This package wires the components together in wiring.go, and starts and stops them.
+// It also reports the node's status, health and metrics, which draw on all components.
 //
 // # Durable data
 //

@@ -8,78 +8,93 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/cluster"
-	"github.com/baton-ha/baton/node/internal/consensus"
+	"github.com/baton-ha/baton/node/internal/cluster/timeline"
+	"github.com/baton-ha/baton/node/internal/fullnode"
 	"github.com/baton-ha/baton/node/internal/health"
-	"github.com/baton-ha/baton/node/internal/pkg/apierror"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/raftify/driver"
 	"github.com/baton-ha/baton/raftify/pkg/netutil"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// Inspect implements server.Operator.
-func (n *Node) Inspect(ctx context.Context, topic adminapi.Topic) []adminapi.Inspection {
-	return cluster.Inspect(ctx, peerHandler{n}, n.peers.Allowed(), topic)
+// inspector collects the diagnostics that commands such as `baton doctor` request.
+type inspector struct {
+	cfg      *Config
+	fullNode *fullnode.Node
+	raft     *driver.Node
+	client   *peerapi.Client
+	peers    *membership.PeerList
+	poller   *cluster.StatusPoller
+	prober   *cluster.Prober
+	clocks   *cluster.ClockMonitor
+	timeline *timeline.Log
+
+	backupKey atomic.Pointer[string] // see [Node.SetBackupRecipient]
 }
 
-// Inspect implements [cluster.Inspector]. It queries this node directly, and all other nodes over the peer link.
-func (p peerHandler) Inspect(ctx context.Context, id string, topic adminapi.Topic) (json.RawMessage, error) {
-	if id != p.node.cfg.ID {
-		return p.node.client.Inspect(ctx, id, topic)
+// Inspect implements [server.Inspector].
+func (in *inspector) Inspect(ctx context.Context, topic adminapi.Topic) []adminapi.Inspection {
+	return cluster.Inspect(ctx, in.inspectNode, in.peers.Allowed(), topic)
+}
+
+// inspectNode queries this node directly, and all other nodes over the peer link.
+func (in *inspector) inspectNode(ctx context.Context, id string, topic adminapi.Topic) (json.RawMessage, error) {
+	if id != in.cfg.ID {
+		return in.client.Inspect(ctx, id, topic)
 	}
-	resp, err := p.InspectLocal(ctx, topic)
+	resp, err := in.inspectLocal(ctx, topic)
 	if err != nil {
 		return nil, err
 	}
 	return json.Marshal(resp)
 }
 
-// InspectLocal implements [peerapi.Service].
-func (p peerHandler) InspectLocal(ctx context.Context, topic adminapi.Topic) (any, error) {
-	n := p.node
+// inspectLocal returns this node's own response on a topic.
+func (in *inspector) inspectLocal(ctx context.Context, topic adminapi.Topic) (any, error) {
 	switch topic {
 	case adminapi.TopicCluster:
-		return n.peerStatus.PollCluster(ctx), nil
+		return in.poller.PollCluster(ctx), nil
 	case adminapi.TopicHistory:
-		return n.journal.Entries(), nil
+		return in.timeline.Entries(), nil
 	case adminapi.TopicDiagnostics:
-		return n.diagnostics(ctx), nil
+		return in.diagnostics(ctx), nil
 	case adminapi.TopicSettings:
-		return n.settings(), nil
+		return in.settings(), nil
 	case adminapi.TopicReplicas:
-		return n.fullNode.Replicas.List(), nil
+		return in.fullNode.Replicas.List(), nil
 	}
 	return nil, fmt.Errorf("this binary does not support the inspection topic %.32q", topic)
 }
 
-func (n *Node) diagnostics(ctx context.Context) adminapi.Diagnostics {
+func (in *inspector) diagnostics(ctx context.Context) adminapi.Diagnostics {
 	c := adminapi.Diagnostics{
-		Paths: n.prober.ProbePaths(ctx), ElectionTimeoutMs: n.detector.ElectionTimeout.Milliseconds(),
+		Paths: in.prober.ProbePaths(ctx), ElectionTimeoutMs: in.cfg.Election.Timing().MinElection.Milliseconds(),
 	}
-	c.BackupKey = *n.backupKey.Load()
-	health.MeasureFsync(n.cfg.Machine.Disk, n.cfg.DataDir, &c)
-	if offset, known := n.clocks.Offset(); known && n.raft.Status().Cfg.Version.Ver > 0 {
+	c.BackupKey = *in.backupKey.Load()
+	health.MeasureFsync(in.cfg.Machine.Disk, in.cfg.DataDir, &c)
+	if offset, known := in.clocks.Offset(); known && in.raft.Status().Cfg.Version.Ver > 0 {
 		c.ClockOffsetMs = new(offset.Milliseconds())
-		voter, difference := n.clocks.Dispute(adminapi.ClockOffsetWarning)
+		voter, difference := in.clocks.Dispute(adminapi.ClockOffsetWarning)
 		c.DisputedBy, c.DisputedMs = voter, difference.Milliseconds()
 	}
 	return c
 }
 
-func (n *Node) settings() adminapi.Settings {
-	s := n.cfg.Settings()
-	s.Genesis = n.finals.Genesis().Hash()
-	s.Tokens = n.Tokens().Fingerprint()
+func (in *inspector) settings() adminapi.Settings {
+	s := in.cfg.Settings()
+	s.Genesis = in.fullNode.Final.Genesis().Hash()
+	s.Tokens = in.fullNode.Backend.Tokens().Fingerprint()
 	clear(s.Peers)
-	for _, p := range n.peers.Allowed() {
+	for _, p := range in.peers.Allowed() {
 		s.Peers[p.ID] = hex.EncodeToString(p.PublicKey)
 	}
 	return s
@@ -100,57 +115,6 @@ func (c *Config) Settings() adminapi.Settings {
 	return s
 }
 
-// Pause implements server.Operator.
-func (n *Node) Pause(ctx context.Context, length time.Duration) (adminapi.PauseResult, error) {
-	if n.view.Load().Leader == "" {
-		return adminapi.PauseResult{}, apierror.NoLeader(0)
-	}
-	var p adminapi.PauseResult
-	if length > 0 {
-		offset, _ := n.clocks.Offset()
-		p.Until = n.clocks.LocalMs() + (length - offset).Milliseconds()
-	}
-	return p, cluster.ChangeRegister(ctx, n.raft, func(r *consensus.Register) { r.PausedUntil = p.Until })
-}
-
-// AcceptLoss implements server.Operator.
-func (n *Node) AcceptLoss(ctx context.Context) (block.Height, error) {
-	below, err := health.PermanentLoss(new(n.peerStatus.PollCluster(ctx)))
-	if err != nil {
-		return 0, apierror.Rejected(err.Error())
-	}
-	return below, cluster.ChangeRegister(ctx, n.raft, func(r *consensus.Register) { r.BlocksLostBelow = below })
-}
-
-// Disable implements server.Operator.
-func (n *Node) Disable(ctx context.Context, req adminapi.DisableRequest) (adminapi.Disabled, error) {
-	// Unlike Pause, Disable waits for a leader instead of failing, because the faulty messages may be the very reason
-	// why leaders keep failing.
-	out := adminapi.Disabled{Version: n.finals.State().ChainVersion()}
-	known := n.ex.MessageTypes(out.Version)
-	for _, typ := range slices.Concat(req.Disable, req.Enable) {
-		if !slices.Contains(known, typ) {
-			return out, apierror.Rejected(fmt.Sprintf(
-				"%.64q is not a message type of the application; the types in version %s are: %s", typ,
-				out.Version, strings.Join(known, ", ")))
-		}
-	}
-	err := cluster.ChangeRegister(ctx, n.raft, func(r *consensus.Register) {
-		out.Types = slices.DeleteFunc(known, func(typ string) bool {
-			wanted := slices.Contains(r.DisabledTypes(out.Version), typ) || slices.Contains(req.Disable, typ)
-			return !wanted || slices.Contains(req.Enable, typ)
-		})
-		r.Version = out.Version
-		r.Disabled = out.Types
-	})
-	return out, err
-}
-
-// Disabled implements execution.Cluster.
-func (n *Node) Disabled(version string) []string {
-	return consensus.DecodeRegister(n.raft.Status().Cfg.Register).DisabledTypes(version)
-}
-
 // connectTimeout is how long InspectPeers waits for its first connection attempt to each peer to succeed or fail,
 // including the DNS lookup.
 const connectTimeout = 30 * time.Second
@@ -166,8 +130,8 @@ const (
 	KeyRefused = "the peer rejects this node's key" // for a peer that does not admit this node
 )
 
-// InspectPeers is like [Node.Inspect], but for a node that is not running. It connects to the peers with the node's
-// key.
+// InspectPeers is like [server.Inspector.Inspect], but for a node that is not running. It connects to the peers with
+// the node's key.
 func (c *Config) InspectPeers(ctx context.Context, topic adminapi.Topic) ([]adminapi.Inspection, error) {
 	cfg := c.PeerLink()
 	// Make sure that the node really is stopped. Connecting with its key would displace its own connections.
@@ -195,7 +159,7 @@ func (c *Config) InspectPeers(ctx context.Context, topic adminapi.Topic) ([]admi
 	for waits := true; waits; {
 		waits = slices.ContainsFunc(cfg.Peers, dialling) && wait.Sleep(limit, 10*time.Millisecond)
 	}
-	all := cluster.Inspect(ctx, peerapi.NewClient(link, nil, noopCounter{}), cfg.Peers, topic)
+	all := cluster.Inspect(ctx, peerapi.NewClient(link, nil, noopCounter{}).Inspect, cfg.Peers, topic)
 	for i, a := range all {
 		switch failure, refused := link.LastDialError(a.ID); {
 		case a.ID == cfg.ID:

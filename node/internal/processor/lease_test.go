@@ -21,7 +21,7 @@ func TestLapsedLeaseIsRenewed(t *testing.T) {
 		<-late
 		c.until("its lease lapses", func() bool { return !n.Leading() })
 		held := make(chan bool, 1)
-		go func() { held <- n.HoldsLease(t.Context()) }()
+		go func() { held <- n.status.HoldsLease(t.Context()) }()
 		close(lapsed)
 		if !<-held {
 			t.Error("the lease is not renewed")

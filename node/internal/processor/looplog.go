@@ -3,45 +3,14 @@ package processor
 import (
 	"context"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/raftify/core"
 )
-
-// onElectionEvent counts an election event. Most events are logged elsewhere: leader and membership changes by the
-// recorder, and the rest by raftify, which rate-limits alarms and refusals.
-func (n *Node) onElectionEvent(e core.Event) {
-	n.recorder.OnElectionEvent(e)
-	switch e.Kind {
-	case core.EventAlarm:
-		n.fullNode.Monitor.CountAlarm(health.AlarmElection)
-	case core.EventStale:
-		n.fullNode.Monitor.CountAlarm(health.AlarmStaleDir)
-	case core.EventTransfer:
-		if e.Role != core.RoleLeader {
-			n.transferTerm = e.Term + 1
-		}
-	case core.EventElected:
-		n.metrics.elected.Inc()
-		if e.Term != n.transferTerm {
-			n.metrics.unplanned.Inc()
-		}
-	case core.EventStepDown:
-		if strings.HasPrefix(e.Detail, replication.ReasonCommitTimeout) {
-			n.commitTimeouts.Add(1)
-		}
-	case core.EventJoined:
-		n.log.Info().Uint64("term", uint64(e.Term)).Stringer("role", e.Role).Uint64("config", e.Cfg.Ver).
-			Msg("joined the cluster")
-	default:
-	}
-}
 
 // electionLogger returns the logger for the election, which uses slog.
 func electionLogger(log zerolog.Logger) *slog.Logger {

@@ -12,21 +12,22 @@ import (
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/pkg/pubsub"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
-	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // memberClient gives package fullnode access to the other members of the cluster. It implements fullnode.Role.Remote
 // for a processor.
 type memberClient struct {
+	*clusterSettings
 	self      string   // this node's id
 	sources   []string // sync.sources
-	raft      *driver.Node
+	reports   *cluster.Reports
 	loop      *consensus.Loop
 	view      *pubsub.Value[replication.View]
-	peers     *cluster.PeerList
+	peers     *membership.PeerList
 	client    *peerapi.Client
 	members   *fastsync.Members
 	oldBlocks *fastsync.Client
@@ -66,6 +67,19 @@ func (c *memberClient) Peers() []fastsync.Peer {
 		}
 	}
 	return append(c.members.Peers(ids), fastsync.Sources(c.sources)...)
+}
+
+// LeaderHeight returns the leader's committed height, or false if there is no leader that responds to this node.
+//
+// The heartbeats alone are not enough, because a leader announces no height in them until it has committed a block in
+// its own term. That may be waiting for this very node to catch up.
+func (c *memberClient) LeaderHeight() (block.Height, bool) {
+	v := c.view.Load()
+	if v.Leading {
+		return v.LeaderHeight, true
+	}
+	report, responds := c.reports.FreshReport(v.Leader)
+	return max(v.LeaderHeight, report.Height), responds
 }
 
 // watchLeaderAfter is how long a read index request runs before we start watching for a leader change, which cancels

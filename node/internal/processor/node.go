@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -14,6 +13,7 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain/statemachine"
+	"github.com/baton-ha/baton/node/internal/backup/tracker"
 	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
 	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/cluster/timeline"
@@ -23,78 +23,83 @@ import (
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/execution/mempool"
 	"github.com/baton-ha/baton/node/internal/fullnode"
-	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/health/fitness"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/pkg/pubsub"
 	"github.com/baton-ha/baton/node/internal/recovery"
+	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/submit"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
+	"github.com/baton-ha/baton/node/internal/upgrade"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// Node is one processor of a chain. Create it with New, and call Run once. A process may run several nodes.
-// internals/architecture.md describes the components.
+// Node is one processor of a chain. Create it with New, and call Run once. A process may run several nodes. A Node only
+// starts and stops its components, which wiring.go creates.
 type Node struct {
 	*fullnode.Backend
-	cfg   Config
-	log   zerolog.Logger
-	start time.Time
+	// Admin contains the components that serve the admin socket, and Upgrades is one of them.
+	Admin    server.AdminBackend
+	Upgrades *upgrade.Coordinator
 
+	cfg         Config
+	log         zerolog.Logger
+	start       time.Time
+	keys        *keyring.Ring
+	storedPeers membership.StoredPeers
+	metrics     *metrics
+	reloadMu    sync.Mutex    // serializes config changes
+	workerDone  chan struct{} // closed when the application's Worker has returned
+
+	// The components, in the order in which they are created.
 	fullNode *fullnode.Node
 	store    *blockstore.Store      // same as in fullNode
 	ex       *statemachine.Executor // same as in fullNode
 	finals   *execution.FinalChain  // same as in fullNode
+	identity peerapi.ChainIdentity
+	agent    *recovery.Agent
 
-	raft   *driver.Node
-	loop   consensus.Loop
-	view   pubsub.Value[replication.View] // the latest state published by the owner loop
-	engine *execution.Engine
-	growth mempool.Limiter
-	submit *submit.Tracker
-	agent  *recovery.Agent
-	keys   *keyring.Ring
+	link    *peer.Link
+	client  *peerapi.Client   // communicates over link
+	members *fastsync.Members // communicates over link
+	peers   *membership.PeerList
 
-	link      *peer.Link
-	client    *peerapi.Client   // communicates over link
-	members   *fastsync.Members // communicates over link
-	oldBlocks *fastsync.Client  // see connectedPeers
+	marker           *consensus.Marker
+	loop             consensus.Loop
+	view             pubsub.Value[replication.View] // the latest state published by the owner loop
+	raft             *driver.Node
+	bootstrapBlocker string // see [Config.bootstrapBlocker]
 
-	marker          *consensus.Marker
-	storedPeers     cluster.StoredPeers
-	peers           *cluster.PeerList
-	membership      *cluster.Membership
-	peerStatus      *cluster.StatusPoller
-	clocks          *cluster.ClockMonitor
-	health          *cluster.Health
-	latency         cluster.LatencyMonitor
-	failures        *cluster.FailureDetector
-	genesisCheck    *cluster.GenesisChecker
-	upgrades        *cluster.UpgradeCoordinator
-	upgradeProposer *cluster.UpgradeProposer
-	rotation        *cluster.KeyRotation
-	backups         *cluster.BackupTracker
-	backupKey       atomic.Pointer[string] // see SetBackupRecipient
+	settings     *clusterSettings
+	reports      *cluster.Reports
+	clocks       *cluster.ClockMonitor
+	latency      *cluster.LatencyMonitor
+	prober       *cluster.Prober
+	failures     *cluster.FailureDetector
+	genesisCheck *cluster.GenesisChecker
 
-	detector           health.Detector // used by the health monitor
-	prober             *cluster.Prober
-	journal            *timeline.Journal
-	recorder           *timeline.Recorder
-	bootstrapBlocker   string        // see Config.bootstrapBlocker
-	bootstrapPermitted atomic.Bool   // whether the node has a usable permission to bootstrap
-	commitTimeouts     atomic.Uint64 // how often this node stepped down because a commit timed out
-	stopping           atomic.Bool
-	refusal            atomic.Pointer[releaseRefusal] // the latest one, or nil
+	signatures *consensus.Signatures
+	space      fitness.Space
+	growth     mempool.Limiter
+	backups    *tracker.Tracker
+	engine     *execution.Engine
+	rotation   *membership.KeyRotation
+	fitness    *fitness.Monitor
+	others     *memberClient
+	submit     *submit.Tracker
 
-	syncLog      syncLog      // owner loop only
-	slowBlockLog slowBlockLog // owner loop only
-	// transferTerm is the term that the latest leadership transfer to this node would start. Only the owner loop uses
-	// it.
-	transferTerm   core.Term
-	upgradeWatcher upgradeWatcher
-	metrics        *metrics
-	reloadMu       sync.Mutex    // serializes config changes
-	workerDone     chan struct{} // closed when the application's Worker has returned
+	status   *statusReporter
+	timeline *timeline.Log
+	poller   *cluster.StatusPoller
+	recorder *timeline.Recorder
+	checker  *healthChecker
+
+	membership   *membership.Manager
+	inspector    *inspector
+	bootstrapper *bootstrapper
+	proposer     *upgrade.Proposer
 }
 
 // New opens the data directory, repairs any corrupt data that is needed for startup, restores the latest state and
@@ -189,7 +194,7 @@ func (c Config) CheckKeys(signers block.Signers, height block.Height) error {
 // Run returns [fullnode.ErrKilled] after Kill. If the stored state becomes unreadable, the node transfers leadership
 // and Run returns [execution.ErrStateCorrupt]; the next call to New then rebuilds the state (PROTOCOL R25).
 func (n *Node) Run(ctx context.Context) error {
-	n.loop.Start()
+	n.loop.Start(n.engine, n.signatures)
 	if at, report := n.agent.LastRecovery(); !at.IsZero() {
 		n.recorder.RecordRecovery(at, report)
 	}
@@ -197,16 +202,16 @@ func (n *Node) Run(ctx context.Context) error {
 		n.recorder.RecordCrash(n.cfg.LastCrash)
 	}
 	n.recorder.RecordStart(n.cfg.Version)
-	n.fullNode.Go(func(ctx context.Context) { n.journal.Run(ctx, n.log) })
+	n.fullNode.Go(func(ctx context.Context) { n.timeline.Run(ctx, n.log) })
 	n.fullNode.Go(func(context.Context) { n.marker.Run(n.raft) })
 	n.fullNode.Go(func(ctx context.Context) { n.peers.Persist(ctx, n.cfg.PeersFile(), n.agent.FormerAddrs()) })
 	n.fullNode.StartTasks(ctx)
-	n.fullNode.Go(n.engine.Run, n.submit.Run, n.peerStatus.Run, n.health.Run, n.genesisCheck.Run, n.upgrades.Run,
-		n.upgradeProposer.Run, n.rotation.Run, n.watchSplitBrain, n.recorder.Run, n.prober.Run,
-		n.watchBootstrapPermission, n.latency.Run)
+	n.fullNode.Go(n.engine.Run, n.submit.Run, n.poller.Run, n.fitness.Run, n.genesisCheck.Run, n.Upgrades.Run,
+		n.proposer.Run, n.rotation.Run, n.watchSplitBrain, n.recorder.Run, n.prober.Run,
+		n.bootstrapper.watchPermission, n.latency.Run)
 	go func() { //nolint:contextcheck // the work ends with the parts, after the transfer of the leadership
 		defer close(n.workerDone)
-		n.newWorker().run(n.fullNode.Context())
+		newWorker(&n.cfg, n.fullNode, n.raft).run(n.fullNode.Context())
 	}()
 	//nolint:contextcheck // it runs until Close, not until ctx ends: the leadership is transferred first
 	err := n.raft.Start()
@@ -216,7 +221,7 @@ func (n *Node) Run(ctx context.Context) error {
 	} else {
 		err = n.fullNode.Run(ctx)
 	}
-	n.stopping.Store(true)
+	n.status.stopping.Store(true)
 	if !errors.Is(err, fullnode.ErrKilled) {
 		n.recorder.RecordStop(err)
 	}
@@ -272,13 +277,19 @@ func (n *Node) transferLeadership(ctx context.Context) {
 func (n *Node) refuseLeadership(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	n.health.RefuseLeadership(ctx)
+	n.fitness.RefuseLeadership(ctx)
 }
 
 // Close closes a node that was never run.
 func (n *Node) Close() error {
 	return errors.Join(n.fullNode.Stop(n.submit, n.raft, n.fullNode.Sync, n.link), n.store.Close())
 }
+
+// Leading reports whether this node is the leader and currently holds a valid lease.
+func (n *Node) Leading() bool { return n.raft.Leading() }
+
+// FoundedTerm returns the term in which a disaster recovery formed this node's cluster, or 0 if none did.
+func (n *Node) FoundedTerm() uint64 { return n.settings.FoundedTerm() }
 
 // ExitNotice returns a message, signed with the node key, that tells the other nodes that this process has exited
 // (PROTOCOL R23a). After the supervisor has seen the process exit, it sends the message to each of NoticeTargets.

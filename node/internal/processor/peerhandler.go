@@ -65,13 +65,13 @@ func (p peerHandler) Fetch(q replication.Fetch) ([]replication.CertifiedBlock, e
 	blocks, err := peerapi.ReadChain(p.node.store, q, p.node.cfg.PeerLink().MaxPayloadBytes()-fetchOverhead)
 	p.node.fullNode.Repairer.Report(err) // repair the local copy; the requester will try another node
 	for i := range blocks {
-		blocks[i].Signature = p.node.engine.Signatures().At(blocks[i].Block.Header.Height)
+		blocks[i].Signature = p.node.signatures.At(blocks[i].Block.Header.Height)
 	}
 	return blocks, err
 }
 
 func (p peerHandler) Signatures(ctx context.Context, from block.Height) consensus.SignatureList {
-	return p.node.engine.Signatures().Serve(ctx, from)
+	return p.node.signatures.Serve(ctx, from)
 }
 
 // CommitTerm returns the term of a committed block's commit certificate.
@@ -94,7 +94,7 @@ func (p peerHandler) CommitTerm(ref replication.Ref) (core.Term, error) {
 }
 
 func (p peerHandler) Receipt(ctx context.Context, q peerapi.ReceiptQuery) (peerapi.ReceiptResponse, error) {
-	return p.node.fullNode.History.ServeReceipt(ctx, q)
+	return p.node.fullNode.Lookup.ServeReceipt(ctx, q)
 }
 
 func (p peerHandler) ReadIndex(ctx context.Context) (block.Height, error) {
@@ -105,12 +105,16 @@ func (p peerHandler) TryMigrate(ctx context.Context, on replication.Ref, version
 	return p.node.engine.TryMigrate(ctx, on, version)
 }
 
-func (p peerHandler) PeerStatus() api.NodeReport { return p.node.localReport() }
+func (p peerHandler) PeerStatus() api.NodeReport { return p.node.status.PeerStatus() }
 
-func (p peerHandler) Status() api.Status { return p.node.Status() }
+func (p peerHandler) InspectLocal(ctx context.Context, topic adminapi.Topic) (any, error) {
+	return p.node.inspector.inspectLocal(ctx, topic)
+}
 
-func (p peerHandler) ChainIdentity() peerapi.ChainIdentity {
-	return peerapi.ChainIdentity{ChainID: p.node.cfg.Genesis.ChainID, Genesis: p.node.finals.Genesis().Hash()}
+func (p peerHandler) ChainIdentity() peerapi.ChainIdentity { return p.node.identity }
+
+func (p peerHandler) Bootstrap(ctx context.Context) error {
+	return p.node.bootstrapper.bootstrapForPeer(ctx)
 }
 
 func (p peerHandler) TransferLeadership(ctx context.Context, to string) error {
@@ -126,7 +130,7 @@ func (p peerHandler) Keys() peerapi.KeyService { return p.node.rotation }
 func (p peerHandler) PeerUp(id string) {
 	p.node.log.Debug().Str("peer", id).Msg("peer link up")
 	p.node.loop.PeerUp(id)
-	p.node.peerStatus.TriggerPoll() // a leader may need this peer's clock reading to build a block
+	p.node.poller.TriggerPoll() // a leader may need this peer's clock reading to build a block
 }
 
 func (p peerHandler) PeerDown(id string) {

@@ -99,7 +99,7 @@ func TestClusterStatus(t *testing.T) {
 		stopWatching()
 		for range updates { // drain until closed
 		}
-		c.until("the subscription has ended", func() bool { return !c.nodes[watcher].peerStatus.HasSubscribers() })
+		c.until("the subscription has ended", func() bool { return !c.nodes[watcher].poller.HasSubscribers() })
 		late := c.nodes[watcher].WatchCluster(ctx)
 		c.stop(watcher)
 		for range late { // closed when the node stops

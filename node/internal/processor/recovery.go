@@ -2,12 +2,9 @@ package processor
 
 import (
 	"context"
-	"fmt"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
-	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/recovery"
 )
 
@@ -36,18 +33,6 @@ func (c *Config) recoveryConfig(ex *statemachine.Executor, keys *keyring.Ring) r
 		r.SocketDir = c.DataDir
 	}
 	return r
-}
-
-// checkRecovering returns an error while a recovered cluster is waiting for more voters. The cluster accepts no
-// transactions during that time, because their receipts would be backed by too few disks (PROTOCOL K5).
-func (n *Node) checkRecovering() *api.Error {
-	wanted := n.rotation.RequiredVoterCount()
-	if wanted == 0 {
-		return nil
-	}
-	err := apierror.NoLeader(0) // this code tells the client that nothing was proposed, so it retries
-	err.Message = fmt.Sprintf("the cluster is recovering and is waiting until %d voters have the chain", wanted)
-	return err
 }
 
 // watchSplitBrain stops the node if it detects a split brain, that is, another cluster running the same chain (PROTOCOL

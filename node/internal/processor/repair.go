@@ -7,8 +7,8 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/catchup/fastsync"
-	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -72,7 +72,7 @@ func (n *Node) startRepairLink() (*peer.Link, error) {
 		return nil, fmt.Errorf("peer link: %w", err)
 	}
 	hs, _ := driver.DecodeState(n.store.Election()) // on error, fall back to the node's initial contacts
-	if err := cluster.NewPeerList(n.cfg.PeerLink(), n.storedPeers, link, n.log).Start(hs.Cfg); err != nil {
+	if err := membership.NewPeerList(n.cfg.PeerLink(), n.storedPeers, link, n.log).Start(hs.Cfg); err != nil {
 		return nil, errors.Join(err, link.Close())
 	}
 	link.Start()

@@ -23,7 +23,7 @@ func (r *Reader) Try(ctx context.Context, tx *block.Tx, now time.Time) (*statema
 		return nil, err
 	}
 	result, err := runApp(ctx, r, r.dryRunSlot, dryRun, func(ctx context.Context) (*statemachine.DryRun, error) {
-		return r.cfg.Executor.DryRun(ctx, st, tx, now.UnixMilli(), r.cfg.Node.Disabled(st.ChainVersion())...)
+		return r.cfg.Executor.DryRun(ctx, st, tx, now.UnixMilli(), r.cfg.Leader.Disabled(st.ChainVersion())...)
 	})
 	return result, r.ClientError(st, err)
 }

@@ -8,34 +8,34 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
-	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
 // This file decides which node keys are trusted during a recovery (PROTOCOL K9) and during a split-brain dispute.
 
-func (c *Config) peersFile() cluster.PeersFile {
-	return cluster.PeersFile{Disk: c.Disk, Dir: c.MetaDir, ID: c.ID}
+func (c *Config) peersFile() membership.PeersFile {
+	return membership.PeersFile{Disk: c.Disk, Dir: c.MetaDir, ID: c.ID}
 }
 
 // latestMemberList returns the member list with the highest configuration version. On a tie, the first list wins.
-func latestMemberList(lists ...cluster.StoredPeers) cluster.StoredPeers {
-	return slices.MaxFunc(lists, func(a, b cluster.StoredPeers) int { return a.Version.Compare(b.Version) })
+func latestMemberList(lists ...membership.StoredPeers) membership.StoredPeers {
+	return slices.MaxFunc(lists, func(a, b membership.StoredPeers) int { return a.Version.Compare(b.Version) })
 }
 
 // memberLists returns the known member lists of the old cluster. The first list is this machine's own: the latest list
 // in its data directories or, failing that, the list in its config file. It is followed by any newer lists from other
 // nodes, because this machine may have missed a new member or a revocation. Those lists never replace the first,
 // because an attacker with a stolen key can claim any configuration.
-func (c *Config) memberLists(local, others []*NodeStatus) []cluster.StoredPeers {
-	var own cluster.StoredPeers
+func (c *Config) memberLists(local, others []*NodeStatus) []membership.StoredPeers {
+	var own membership.StoredPeers
 	for _, p := range c.Peer.Peers {
-		own.Peers = append(own.Peers, cluster.StoredPeer{ID: p.ID, Peer: p.Addr, Key: block.Key(p.PublicKey)})
+		own.Peers = append(own.Peers, membership.StoredPeer{ID: p.ID, Peer: p.Addr, Key: block.Key(p.PublicKey)})
 	}
 	for _, s := range local {
 		own = latestMemberList(own, s.Members)
 	}
-	lists := []cluster.StoredPeers{own}
+	lists := []membership.StoredPeers{own}
 	for _, s := range others {
 		if s.Members.Version.Compare(own.Version) > 0 {
 			lists = append(lists, s.Members)
@@ -45,8 +45,8 @@ func (c *Config) memberLists(local, others []*NodeStatus) []cluster.StoredPeers 
 }
 
 // isRevoked reports whether any of the member lists marks n as removed, or contains a different node key for it.
-func (c *Config) isRevoked(n Node, lists []cluster.StoredPeers) bool {
-	return slices.ContainsFunc(lists, func(list cluster.StoredPeers) bool {
+func (c *Config) isRevoked(n Node, lists []membership.StoredPeers) bool {
+	return slices.ContainsFunc(lists, func(list membership.StoredPeers) bool {
 		x, found := list.Find(n.ID)
 		return found && (x.Removed || x.Key != block.Key(n.Key))
 	})
@@ -54,7 +54,7 @@ func (c *Config) isRevoked(n Node, lists []cluster.StoredPeers) bool {
 
 // checkNotRevoked returns ErrRefused if the old cluster has revoked this node's key, unless Force.Key is set (PROTOCOL
 // K9).
-func (c *Config) checkNotRevoked(own Node, lists []cluster.StoredPeers, o *Options) error {
+func (c *Config) checkNotRevoked(own Node, lists []membership.StoredPeers, o *Options) error {
 	if !c.isRevoked(own, lists) || o.Force.Key {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (c *Config) checkNotRevoked(own Node, lists []cluster.StoredPeers, o *Optio
 // checkAllResponding returns ErrRefused unless every other member either responds or is listed in lost, but not both
 // (PROTOCOL F1). An unresponsive member may merely be stopped, in which case it may have acknowledged blocks that this
 // node lacks, or may later form a cluster of its own.
-func (c *Config) checkAllResponding(lists []cluster.StoredPeers, others []*NodeStatus, lost []string) error {
+func (c *Config) checkAllResponding(lists []membership.StoredPeers, others []*NodeStatus, lost []string) error {
 	for _, id := range lost {
 		if c.isResponding(id, others) {
 			return fmt.Errorf("%w: %s is listed in --lost but still responds: remove the node from --lost, or stop "+
@@ -95,7 +95,7 @@ func indexOfNode(all []*NodeStatus, id string) int {
 }
 
 // unresponsiveMembers returns the sorted ids of the members that do not respond.
-func (c *Config) unresponsiveMembers(lists []cluster.StoredPeers, others []*NodeStatus) (ids []string) {
+func (c *Config) unresponsiveMembers(lists []membership.StoredPeers, others []*NodeStatus) (ids []string) {
 	for _, list := range lists {
 		for _, x := range list.Peers {
 			if !x.Removed && !c.isResponding(x.ID, others) {
@@ -109,7 +109,7 @@ func (c *Config) unresponsiveMembers(lists []cluster.StoredPeers, others []*Node
 // inviteMembers records each other member known to this machine in f.Invited if it responded with a valid node key, and
 // otherwise in f.Removed (PROTOCOL K9). It returns the statuses of the invited members.
 func (c *Config) inviteMembers(
-	f *Formation, lists []cluster.StoredPeers, others []*NodeStatus,
+	f *Formation, lists []membership.StoredPeers, others []*NodeStatus,
 ) (invited []*NodeStatus) {
 	for _, x := range lists[0].Peers {
 		if x.ID == c.ID {
@@ -141,7 +141,7 @@ func (s *NodeStatus) signedBytes() []byte {
 // signedByMember reports whether the disputes in s are signed by a current member of this node's cluster.
 func (a *Agent) signedByMember(s *NodeStatus) bool {
 	hs, _ := driver.DecodeState(a.store.Election()) // on error the configuration is empty, so no member is found
-	member, found := cluster.PeersOf(hs.Cfg, nil).Find(s.ID)
+	member, found := membership.PeersOf(hs.Cfg, nil).Find(s.ID)
 	return found && !member.Removed && ed25519.Verify(member.Key[:], s.signedBytes(), s.Signature)
 }
 

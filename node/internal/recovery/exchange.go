@@ -15,8 +15,8 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/archive"
-	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/pkg/netutil"
 )
@@ -224,7 +224,7 @@ func isFormer(addr string, own *NodeStatus, others []*NodeStatus) bool {
 			return slices.Contains(user.Addresses, addr) && user.Members.Version.Compare(s.Members.Version) >= 0
 		})
 	}
-	givenUp := func(s *NodeStatus) bool { return cluster.ContainsAddr(s.Former, addr) && !usedSince(s) }
+	givenUp := func(s *NodeStatus) bool { return membership.ContainsAddr(s.Former, addr) && !usedSince(s) }
 	return !slices.Contains(own.Addresses, addr) && (givenUp(own) || slices.ContainsFunc(others, givenUp))
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -68,9 +68,9 @@ func TestReplacedMachineIsNotItsSuccessor(t *testing.T) {
 		a := f.startAgent()
 		own, err := a.Status()
 		must(f.t, err)
-		own.Members.Peers = []cluster.StoredPeer{{ID: "b", Key: block.KeyOf(nodeKey("c"))}}
+		own.Members.Peers = []membership.StoredPeer{{ID: "b", Key: block.KeyOf(nodeKey("c"))}}
 		others := statusesOf(a.client.queryAll(f.t.Context(), own))
-		err = a.cfg.checkAllResponding([]cluster.StoredPeers{own.Members}, others, nil)
+		err = a.cfg.checkAllResponding([]membership.StoredPeers{own.Members}, others, nil)
 		if len(others) != 1 || !errors.Is(err, ErrRefused) {
 			f.t.Errorf("got %d statuses and %v, want one status and a refusal", len(others), err)
 		}
@@ -83,7 +83,7 @@ func TestIsFormer(t *testing.T) {
 		s.Members.Version = core.ConfigVersion{Ver: version}
 		return &s
 	}
-	uses, gaveUp := NodeStatus{Addresses: []string{addr}}, NodeStatus{Former: []cluster.FormerAddr{{Addr: addr}}}
+	uses, gaveUp := NodeStatus{Addresses: []string{addr}}, NodeStatus{Former: []membership.FormerAddr{{Addr: addr}}}
 	for name, tt := range map[string]struct {
 		own, other *NodeStatus
 		want       bool

@@ -10,7 +10,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/storetest"
-	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/membership"
 )
 
 // `recover keep` must wait until its decision is durable, so it notices a failed fsync.
@@ -27,7 +27,7 @@ func TestKeepWaitsForSync(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close() //nolint:errcheck // the store has failed
-	a := &Agent{dir: store, store: store, client: &client{}, former: &cluster.FormerAddrs{}}
+	a := &Agent{dir: store, store: store, client: &client{}, former: &membership.FormerAddrs{}}
 	a.stored.Store(&keyList{})
 	for _, fails := range []bool{false, true} {
 		broken.Store(fails)

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/cluster"
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/keyring"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/raftify/core"
 )
@@ -47,7 +47,7 @@ func TestStartChecksNodeKeys(t *testing.T) {
 	listed := func(id string, key ed25519.PrivateKey, removed bool) func(*fixture, *Options) {
 		return func(f *fixture, _ *Options) {
 			f.peerStatus.Members.Version.Ver = 1
-			f.peerStatus.Members.Peers = []cluster.StoredPeer{{ID: id, Key: block.KeyOf(key), Removed: removed}}
+			f.peerStatus.Members.Peers = []membership.StoredPeer{{ID: id, Key: block.KeyOf(key), Removed: removed}}
 		}
 	}
 	runStartCases(t, map[string]startCase{

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
@@ -45,12 +46,12 @@ type NodeStatus struct {
 	// Incarnations identifies the directory and the voters by incarnation, which is how an election counts them.
 	Incarnations Incarnations `json:"incarnations,omitzero"`
 	// Members contains the node keys and the removed nodes from the latest configuration that the node has stored.
-	Members cluster.StoredPeers `json:"members,omitzero"`
+	Members membership.StoredPeers `json:"members,omitzero"`
 	// Addresses lists the peer addresses of all nodes known to this node.
 	Addresses []string `json:"addresses,omitempty"`
 	// Former lists the addresses that the node's cluster has given up. They are polled too, but unlike Addresses, they
 	// may belong to strangers by now.
-	Former []cluster.FormerAddr `json:"former_addresses,omitempty"`
+	Former []membership.FormerAddr `json:"former_addresses,omitempty"`
 
 	Genesis block.Hash `json:"genesis,omitzero"`
 	// Base is the lowest height from which all blocks are stored.
@@ -162,7 +163,7 @@ func (s *NodeStatus) fillFromHardState(raw []byte) error {
 			s.Incarnations.Voters = append(s.Incarnations.Voters, m.Inc)
 		}
 	}
-	s.Members = cluster.PeersOf(hs.Cfg, nil)
+	s.Members = membership.PeersOf(hs.Cfg, nil)
 	s.Addresses = union(s.Addresses, peerAddrs(s.Members))
 	return nil
 }
@@ -218,7 +219,7 @@ func (c *Config) fillStatus(s *NodeStatus) {
 
 // addHint adds an address that may be outdated to s.Addresses, unless the cluster is known to have given it up.
 func (s *NodeStatus) addHint(addr string) {
-	if !cluster.ContainsAddr(s.Former, addr) {
+	if !membership.ContainsAddr(s.Former, addr) {
 		s.Addresses = union(s.Addresses, []string{addr})
 	}
 }
@@ -233,7 +234,7 @@ func (s *NodeStatus) allAddresses() []string {
 }
 
 // peerAddrs returns the peer addresses of the nodes that are not removed.
-func peerAddrs(members cluster.StoredPeers) (addrs []string) {
+func peerAddrs(members membership.StoredPeers) (addrs []string) {
 	for _, x := range members.Peers {
 		if !x.Removed {
 			addrs = append(addrs, x.Peer)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/transport/peer"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
@@ -39,7 +40,7 @@ type callerCollector struct {
 	authenticatedOnly bool
 
 	mu    sync.Mutex
-	nodes cluster.StoredPeers // only the IDs and peer addresses are set
+	nodes membership.StoredPeers // only the IDs and peer addresses are set
 }
 
 // ServeConn implements peer.ConnServer.
@@ -67,18 +68,18 @@ func (c *callerCollector) add(n Node) {
 	defer c.mu.Unlock()
 	_, known := c.nodes.Find(n.ID)
 	if !known && len(c.nodes.Peers) < maxCallers && max(len(n.ID), len(n.PeerAddr)) <= peerapi.MaxAddrBytes {
-		c.nodes.Peers = append(c.nodes.Peers, cluster.StoredPeer{ID: n.ID, Peer: n.PeerAddr})
+		c.nodes.Peers = append(c.nodes.Peers, membership.StoredPeer{ID: n.ID, Peer: n.PeerAddr})
 	}
 }
 
 // awaitCallers listens on the peer port for a few seconds, and returns the nodes that contact it. They may have become
 // members while this node was down, and may hold the latest blocks. Meanwhile, it collects the replicas' reports.
 func (a *Agent) awaitCallers(ctx context.Context, o *Options, replicas *cluster.ReplicaTracker,
-) (cluster.StoredPeers, error) {
+) (membership.StoredPeers, error) {
 	if !o.Force.Replica && !o.isRollback() {
 		stop, err := a.cfg.listenForReplicas(ctx, replicas)
 		if err != nil {
-			return cluster.StoredPeers{}, err
+			return membership.StoredPeers{}, err
 		}
 		defer stop()
 	}
@@ -88,7 +89,7 @@ func (a *Agent) awaitCallers(ctx context.Context, o *Options, replicas *cluster.
 	cfg.Shared = a.client.protocol.WithServer(found)
 	link, err := peer.New(cfg, peer.NoopHandler{}, zerolog.Nop()) //nolint:contextcheck // it runs until Close
 	if err != nil {
-		return cluster.StoredPeers{}, fmt.Errorf("peer link: %w", err)
+		return membership.StoredPeers{}, fmt.Errorf("peer link: %w", err)
 	}
 	link.Start()
 	wait.Sleep(ctx, listenDuration)

@@ -11,10 +11,10 @@ import (
 // what they need.
 
 // Processors sends the replica's requests to the processors.
-type Processors = processorClient
+type Processors = *processorClient
 
 func (r *Replica) FullNode() *fullnode.Node { return r.fullNode }
-func (r *Replica) Processors() Processors   { return processorClient{r} }
+func (r *Replica) Processors() Processors   { return r.processors }
 func (r *Replica) Want(h block.Height)      { r.follower.raiseTargetHeight(h) }
 
-func (r *Replica) CompareChains(ctx context.Context) { r.compareChains(ctx) }
+func (r *Replica) CompareChains(ctx context.Context) { r.fork.compareChains(ctx) }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -18,6 +17,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/fullnode"
+	"github.com/baton-ha/baton/node/internal/pkg/pubsub"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
@@ -37,7 +37,7 @@ type follower struct {
 	fullNode *fullnode.Node
 	source   *fastsync.Client // downloads blocks and states
 	upstream *upstream
-	disputed *atomic.Bool // set while the processors say that this node's latest block is not on their chain
+	fork     *forkDetector
 	log      zerolog.Logger
 	signal   chan struct{} // signaled when wanted or snapshotPending changes
 
@@ -209,7 +209,7 @@ func (f *follower) HighestPeer() block.Height { return f.upstream.view().highest
 // View implements catchup.Follower. It presents the replica as an additional cluster member that is always a follower.
 // A replica on a dead fork appears to be alone, so that it does not install a snapshot over the lost blocks.
 func (f *follower) View() *replication.View {
-	if f.disputed.Load() {
+	if f.fork.forked.Load() {
 		return &replication.View{Role: core.RoleFollower, Members: 1}
 	}
 	v := f.upstream.view()
@@ -218,13 +218,14 @@ func (f *follower) View() *replication.View {
 	}
 }
 
-// Finalized implements execution.Observer.
-func (f *follower) Finalized(b *block.Block) {
-	f.fullNode.Events.Publish(api.Event{Block: api.NewBlockEvent(b)})
+// blockPublisher publishes an event for each block that becomes final. It implements [execution.Observer].
+type blockPublisher struct{ events *pubsub.Topic[api.Event] }
+
+func (p blockPublisher) Finalized(b *block.Block) {
+	p.events.Publish(api.Event{Block: api.NewBlockEvent(b)})
 }
 
-// Installed implements execution.Observer.
-func (f *follower) Installed(b *block.Block, _ *statemachine.State) { f.Finalized(b) }
+func (p blockPublisher) Installed(b *block.Block, _ *statemachine.State) { p.Finalized(b) }
 
-// Rejected implements execution.Observer. It does nothing, because only leaders reject transactions.
-func (*follower) Rejected(core.Term, []execution.Rejection) {}
+// Rejected does nothing, because only leaders reject transactions.
+func (blockPublisher) Rejected(core.Term, []execution.Rejection) {}

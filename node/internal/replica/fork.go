@@ -9,7 +9,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
@@ -43,25 +47,55 @@ const (
 	agreementConfirmed
 )
 
-// watchForFork compares the chains whenever this replica is stuck at a block other than the processors' latest, or
+// forkDetector knows whether this replica's blocks are on the processors' chain. It is safe for concurrent use.
+type forkDetector struct {
+	urls     []string // of the processors
+	upstream *upstream
+	final    *execution.FinalChain
+
+	halted atomic.Pointer[error] // why the replica has stopped following the chain, or nil
+	forked atomic.Bool           // see compareChains
+}
+
+// checkHalted returns a 503 API error if the replica has halted after refusing a block, and nil otherwise.
+func (f *forkDetector) checkHalted() error {
+	if err := f.halted.Load(); err != nil {
+		return apierror.Unavailable((*err).Error())
+	}
+	return nil
+}
+
+// CheckFork implements reads.ForkDetector. It returns a 503 API error if the replica has halted, or if its chain
+// conflicts with the processors' chain (PROTOCOL F5).
+func (f *forkDetector) CheckFork() error {
+	if err := f.checkHalted(); err != nil {
+		return err
+	}
+	if f.forked.Load() {
+		return apierror.Unavailable(execution.ErrForked.Error())
+	}
+	return nil
+}
+
+// run compares the chains whenever this replica is stuck at a block other than the processors' latest, or
 // behind a replica that reports a fork, until ctx is canceled. A replica that keeps advancing needs no comparison,
 // because every new block links to its chain.
-func (r *Replica) watchForFork(ctx context.Context) {
+func (f *forkDetector) run(ctx context.Context) {
 	var previous block.Hash
 	for wait.Sleep(ctx, compareInterval) {
-		v, tip := r.upstream.view(), r.State().BlockHash()
+		v, tip := f.upstream.view(), f.final.State().BlockHash()
 		stuck := tip == previous && (tip != v.TipHash || reportsFork(v.Problems))
-		if time.Since(v.at) <= maxViewAge && (stuck || r.forked.Load()) {
-			r.compareChains(ctx)
+		if time.Since(v.at) <= maxViewAge && (stuck || f.forked.Load()) {
+			f.compareChains(ctx)
 		}
 		previous = tip
 	}
 }
 
-// compareChains asks all processors whether this replica's latest block is on their chain, and updates r.forked
+// compareChains asks all processors whether this replica's latest block is on their chain, and updates forked
 // (PROTOCOL F5). The responses are not signed, so a later comparison can reverse the result.
-func (r *Replica) compareChains(ctx context.Context) agreement {
-	local := r.State()
+func (f *forkDetector) compareChains(ctx context.Context) agreement {
+	local := f.final.State()
 	if local.Height() == 0 {
 		return agreementConfirmed
 	}
@@ -69,44 +103,44 @@ func (r *Replica) compareChains(ctx context.Context) agreement {
 	defer requests.Wait()
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
-	results := make(chan agreement, len(r.cfg.Upstream))
-	for _, url := range r.cfg.Upstream {
-		requests.Go(func() { results <- r.compare(ctx, url, local) })
+	results := make(chan agreement, len(f.urls))
+	for _, url := range f.urls {
+		requests.Go(func() { results <- f.compare(ctx, url, local) })
 	}
 	best := agreementUnknown
 	// The stream of views keeps flowing even if the processor refuses new requests. The tip in the view of a forked
 	// replica is not the cluster's, so it proves nothing.
-	v := r.upstream.view()
+	v := f.upstream.view()
 	trusted := time.Since(v.at) <= maxViewAge && v.Leader != "" && !reportsFork(v.Problems)
-	if trusted && r.conflictsWith(v.Height, v.TipHash) {
+	if trusted && f.conflictsWith(v.Height, v.TipHash) {
 		best = agreementForked
 	}
-	for i := 0; i < len(r.cfg.Upstream) && best != agreementConfirmed; i++ {
+	for i := 0; i < len(f.urls) && best != agreementConfirmed; i++ {
 		best = max(best, <-results)
 	}
 	if best != agreementUnknown {
-		r.forked.Store(best == agreementForked)
+		f.forked.Store(best == agreementForked)
 	}
 	return best
 }
 
 // compare asks the processor at url whether the latest block of local is on its chain. It uses only ordinary reads,
 // starting with the cheapest, and never takes an HTTP status for a confirmation.
-func (r *Replica) compare(ctx context.Context, url string, local *statemachine.State) agreement {
-	c := r.upstream.clients[url]
+func (f *forkDetector) compare(ctx context.Context, url string, local *statemachine.State) agreement {
+	c := f.upstream.clients[url]
 	status, err := c.StatusOf(ctx, url)
 	switch {
 	case err != nil:
 		return agreementUnknown
 	case reportsFork(status.Problems): // the upstream node is a replica whose latest block has been undone
-		if hash, err := r.fullNode.Final.HashAt(status.Height); err == nil && hash == status.TipHash {
+		if hash, err := f.final.HashAt(status.Height); err == nil && hash == status.TipHash {
 			return agreementForked
 		}
 		return agreementUnknown
 	case status.Leader == "":
 		// A machine of the old cluster still stores the blocks that a recovery has undone, but it has no leader.
 		return agreementUnknown
-	case r.conflictsWith(status.Height, status.TipHash):
+	case f.conflictsWith(status.Height, status.TipHash):
 		return agreementForked
 	}
 	switch latest, err := c.ReadIndex(ctx); {
@@ -120,11 +154,11 @@ func (r *Replica) compare(ctx context.Context, url string, local *statemachine.S
 	// The keys come first, because the lookup of a pruned block can use up the timeout while a member is down.
 	result := agreementUnknown
 	if status.Height >= local.Height() { // a lagging processor may not know the latest rotation
-		if result = r.upstream.compareKeys(ctx, url, local); result == agreementForked {
+		if result = f.upstream.compareKeys(ctx, url, local); result == agreementForked {
 			return result
 		}
 	}
-	switch hash, ok := r.upstream.fetchBlockHash(ctx, url, local.Height()); {
+	switch hash, ok := f.upstream.fetchBlockHash(ctx, url, local.Height()); {
 	case !ok && local.Height() < status.Base:
 		return result
 	case !ok:
@@ -136,8 +170,8 @@ func (r *Replica) compare(ctx context.Context, url string, local *statemachine.S
 }
 
 // conflictsWith reports whether this replica stores a block at height h whose hash differs from hash.
-func (r *Replica) conflictsWith(h block.Height, hash block.Hash) bool {
-	local, err := r.fullNode.Final.HashAt(h)
+func (f *forkDetector) conflictsWith(h block.Height, hash block.Hash) bool {
+	local, err := f.final.HashAt(h)
 	return err == nil && h > 0 && local != hash
 }
 

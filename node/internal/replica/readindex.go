@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
-	"github.com/baton-ha/baton/node/internal/execution"
-	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 )
 
 // indexTimeout is the timeout for a single read index request.
@@ -69,19 +67,4 @@ func (r *readIndexBatcher) fetchLoop(ctx context.Context) {
 		cancel()
 		close(round.done)
 	}
-}
-
-// fetchReadIndex asks the leader for a read index. It fails if this replica holds blocks that are not in the leader's
-// chain, so that reads are never served from a dead fork.
-func (r *Replica) fetchReadIndex(ctx context.Context) (block.Height, error) {
-	if err := r.checkHalted(); err != nil {
-		return 0, err
-	}
-	local := r.State().Height()
-	h, err := r.upstream.reads.ReadIndex(ctx)
-	r.follower.raiseTargetHeight(h)
-	if err == nil && (h < local || r.forked.Load()) {
-		err = apierror.Unavailable(execution.ErrForked.Error())
-	}
-	return h, err
 }

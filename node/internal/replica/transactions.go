@@ -5,6 +5,10 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/rs/zerolog"
+
+	"github.com/baton-ha/baton/node/internal/fullnode"
+
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain/statemachine"
@@ -14,16 +18,13 @@ import (
 	"github.com/baton-ha/baton/node/internal/submit"
 )
 
-// Submit sends a transaction to the processors, and returns once this node has the block that contains it. See
-// [Replica.SubmitAll].
-func (r *Replica) Submit(ctx context.Context, tx *block.Tx) (api.Receipt, error) {
-	got := r.SubmitAll(ctx, []*block.Tx{tx}, api.WaitFinal)[0]
-	return got.Receipt, got.Err
-}
-
-// SubmitAll parses transactions that were created in this process, and passes them to [Replica.SubmitParsed].
-func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait) []api.Outcome {
-	return r.SubmitParsed(ctx, r.fullNode.Executor.ParseRequest(txs), wait)
+// forwarder passes transactions on to the processors, and verifies their responses against the replica's own blocks.
+type forwarder struct {
+	fullNode *fullnode.Node
+	upstream *upstream
+	fork     *forkDetector
+	follower *follower
+	log      zerolog.Logger
 }
 
 // SubmitParsed implements server.Submitter. It refuses transactions that are unreadable or not signed for this chain,
@@ -32,15 +33,15 @@ func (r *Replica) SubmitAll(ctx context.Context, txs []*block.Tx, wait api.Wait)
 //
 // Transactions from different clients are never batched into one request, because a gap in one client's nonces would
 // delay them all.
-func (r *Replica) SubmitParsed(ctx context.Context, txs []statemachine.ParseResult, wait api.Wait) []api.Outcome {
+func (f *forwarder) SubmitParsed(ctx context.Context, txs []statemachine.ParseResult, wait api.Wait) []api.Outcome {
 	out := make([]api.Outcome, len(txs))
-	compare := sync.OnceValue(func() agreement { return r.compareChains(ctx) })
+	compare := sync.OnceValue(func() agreement { return f.fork.compareChains(ctx) })
 	// This binary cannot execute new blocks, so return existing receipts and send the client to another node for the
 	// rest (PROTOCOL U12).
-	if other := execution.CheckCanExecute(r.fullNode.Executor, r.fullNode.Final.State()); other != nil {
+	if other := execution.CheckCanExecute(f.fullNode.Executor, f.fullNode.Final.State()); other != nil {
 		for i, p := range txs {
 			out[i].Err = other
-			if receipt, err := r.confirmedReceipt(ctx, p.Raw, compare); err == nil {
+			if receipt, err := f.confirmedReceipt(ctx, p.Raw, compare); err == nil {
 				out[i] = api.Outcome{Receipt: receipt}
 			}
 		}
@@ -52,12 +53,12 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []statemachine.ParseResu
 	for i, p := range txs {
 		if p.Tx == nil { // invalid messages are forwarded, because the nonce is checked first (PROTOCOL T4)
 			out[i].Err = submit.ClientError(p.Fault)
-			submit.LogRejection(&r.log, p.Raw, out[i].Err)
+			submit.LogRejection(&f.log, p.Raw, out[i].Err)
 			continue
 		}
 		// While a member is down, the processors would wait for it in case it has the receipt.
-		if r.storesPrunedReceipt(p.Raw) {
-			if receipt, err := r.confirmedReceipt(ctx, p.Raw, compare); err == nil {
+		if f.storesPrunedReceipt(p.Raw) {
+			if receipt, err := f.confirmedReceipt(ctx, p.Raw, compare); err == nil {
 				out[i].Receipt = receipt
 				continue
 			}
@@ -66,58 +67,58 @@ func (r *Replica) SubmitParsed(ctx context.Context, txs []statemachine.ParseResu
 		parsed = append(parsed, p.Tx)
 		places = append(places, &out[i])
 	}
-	if wait == api.WaitAccepted && len(valid) > 0 && !r.upstream.awaitLeader(ctx) {
+	if wait == api.WaitAccepted && len(valid) > 0 && !f.upstream.awaitLeader(ctx) {
 		for _, o := range places {
 			o.Err = apierror.NoLeader(0)
 		}
 		return out
 	}
-	for i, got := range r.upstream.txs.SubmitAll(ctx, valid, wait) {
+	for i, got := range f.upstream.txs.SubmitAll(ctx, valid, wait) {
 		switch o := places[i]; {
 		case client.IsCode(got.Err, api.CodeKeyUsed):
 			resp, _ := errors.AsType[*client.APIError](got.Err)
-			o.Err = r.verifyKeyUsed(ctx, parsed[i], resp.Record)
-			submit.LogRejection(&r.log, valid[i], o.Err)
+			o.Err = f.verifyKeyUsed(ctx, parsed[i], resp.Record)
+			submit.LogRejection(&f.log, valid[i], o.Err)
 		case got.Err != nil:
 			if client.IsAuthError(got.Err) {
-				r.upstream.submitDenied.Store(true)
+				f.upstream.submitDenied.Store(true)
 			}
 			o.Err = submitError(got.Err)
 			if client.IsCode(o.Err, api.CodeReceiptGone) { // this replica may keep blocks for longer
-				o.Receipt, o.Err = r.confirmedReceipt(ctx, valid[i], compare)
+				o.Receipt, o.Err = f.confirmedReceipt(ctx, valid[i], compare)
 			}
-			submit.LogRejection(&r.log, valid[i], o.Err)
+			submit.LogRejection(&f.log, valid[i], o.Err)
 		case wait == api.WaitAccepted:
 			*o = got
 		default:
-			o.Receipt, o.Err = r.verifyReceipt(ctx, got.Receipt)
+			o.Receipt, o.Err = f.verifyReceipt(ctx, got.Receipt)
 		}
 	}
 	return out
 }
 
 // storesPrunedReceipt reports whether this replica stores a receipt for tx that a processor has pruned.
-func (r *Replica) storesPrunedReceipt(tx *block.Tx) bool {
-	prunedBelow := r.upstream.view().prunedBelow
-	if prunedBelow <= max(r.fullNode.Store.Base(), 1) {
+func (f *forwarder) storesPrunedReceipt(tx *block.Tx) bool {
+	prunedBelow := f.upstream.view().prunedBelow
+	if prunedBelow <= max(f.fullNode.Store.Base(), 1) {
 		return false
 	}
-	receipt, stored, err := r.fullNode.Final.Receipt(tx.Hash())
+	receipt, stored, err := f.fullNode.Final.Receipt(tx.Hash())
 	return err == nil && stored && receipt.Height < prunedBelow
 }
 
 // confirmedReceipt returns the receipt that this replica stores for tx, if compare confirms that the replica is on the
 // processors' chain. It returns [apierror.ReceiptGone] if there is no such receipt or if a recovery may have undone it,
 // and [apierror.UnknownOutcome] if a retry may succeed.
-func (r *Replica) confirmedReceipt(ctx context.Context, tx *block.Tx, compare func() agreement) (api.Receipt, error) {
-	if _, stored, err := r.fullNode.Final.Receipt(tx.Hash()); err == nil && !stored {
+func (f *forwarder) confirmedReceipt(ctx context.Context, tx *block.Tx, compare func() agreement) (api.Receipt, error) {
+	if _, stored, err := f.fullNode.Final.Receipt(tx.Hash()); err == nil && !stored {
 		return api.Receipt{}, apierror.ReceiptGone()
 	}
 	switch compare() {
 	case agreementForked:
 		return api.Receipt{}, apierror.ReceiptGone()
 	case agreementConfirmed:
-		if receipt, found, err := r.Receipt(ctx, tx.Hash()); err == nil && found {
+		if receipt, found, err := f.fullNode.Backend.Receipt(ctx, tx.Hash()); err == nil && found {
 			return receipt, nil
 		}
 	case agreementUnknown, agreementLikely:
@@ -127,15 +128,15 @@ func (r *Replica) confirmedReceipt(ctx context.Context, tx *block.Tx, compare fu
 
 // verifyReceipt verifies a receipt from a processor. It waits until this node has the signed block, and returns the
 // local receipt if the two match.
-func (r *Replica) verifyReceipt(ctx context.Context, got api.Receipt) (api.Receipt, error) {
-	r.follower.raiseTargetHeight(got.Height)
-	if _, err := r.fullNode.Final.AwaitExecuted(ctx, r.fullNode.Executor, got.Height); err != nil {
+func (f *forwarder) verifyReceipt(ctx context.Context, got api.Receipt) (api.Receipt, error) {
+	f.follower.raiseTargetHeight(got.Height)
+	if _, err := f.fullNode.Final.AwaitExecuted(ctx, f.fullNode.Executor, got.Height); err != nil {
 		return api.Receipt{}, apierror.UnknownOutcome()
 	}
-	local, found, err := r.Receipt(ctx, got.Hash)
+	local, found, err := f.fullNode.Backend.Receipt(ctx, got.Hash)
 	if err != nil || !found || local.Height != got.Height || local.Index != got.Index ||
 		local.BlockHash != got.BlockHash {
-		r.log.Warn().Err(err).Stringer("tx", got.Hash).Uint64("height", uint64(got.Height)).Bool("found", found).
+		f.log.Warn().Err(err).Stringer("tx", got.Hash).Uint64("height", uint64(got.Height)).Bool("found", found).
 			Msg("failed to verify receipt from processor")
 		return api.Receipt{}, apierror.UnknownOutcome()
 	}
@@ -148,19 +149,19 @@ func (r *Replica) verifyReceipt(ctx context.Context, got api.Receipt) (api.Recei
 //
 // Unlike other rejections, a verified key_used holds even if another processor still has a copy of tx, because that
 // copy cannot execute either.
-func (r *Replica) verifyKeyUsed(ctx context.Context, tx *statemachine.Tx, got *api.KeyRecord) error {
+func (f *forwarder) verifyKeyUsed(ctx context.Context, tx *statemachine.Tx, got *api.KeyRecord) error {
 	if got == nil || tx.IdempotencyKey() == "" || got.Hash == tx.Hash() {
-		r.log.Warn().Stringer("tx", tx.Hash()).Msg("processor returned a key_used error that cannot be true")
+		f.log.Warn().Stringer("tx", tx.Hash()).Msg("processor returned a key_used error that cannot be true")
 		return apierror.UnknownOutcome()
 	}
-	r.follower.raiseTargetHeight(got.Height)
-	st, err := r.fullNode.Final.AwaitExecuted(ctx, r.fullNode.Executor, got.Height)
-	if err != nil || r.CheckFork() != nil {
+	f.follower.raiseTargetHeight(got.Height)
+	st, err := f.fullNode.Final.AwaitExecuted(ctx, f.fullNode.Executor, got.Height)
+	if err != nil || f.fork.CheckFork() != nil {
 		return apierror.UnknownOutcome()
 	}
 	local, err := st.CheckKey(tx)
 	if err != nil || local == nil || *local.Record != *got {
-		r.log.Warn().Err(err).Stringer("tx", tx.Hash()).Uint64("height", uint64(got.Height)).
+		f.log.Warn().Err(err).Stringer("tx", tx.Hash()).Uint64("height", uint64(got.Height)).
 			Bool("found", local != nil).Msg("failed to verify idempotency key record from processor")
 		return apierror.UnknownOutcome()
 	}

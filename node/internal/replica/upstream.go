@@ -2,23 +2,17 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
-	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/pkg/pubsub"
 	"github.com/baton-ha/baton/node/internal/submit"
-	"github.com/baton-ha/baton/raftify/core"
-	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
 const (
@@ -58,8 +52,6 @@ type upstream struct {
 
 	// submitDenied is set while the processors refuse transactions because this replica lacks a suitable token.
 	submitDenied atomic.Bool
-
-	leaderSeenAt time.Time // when a view last showed a leader; only watchProcessors uses it
 }
 
 // newUpstream creates the API clients for the processors at urls. They send their requests through http.
@@ -123,84 +115,6 @@ func (u *upstream) awaitLeader(ctx context.Context) bool {
 	return u.latest.Wait(ctx, func(v *clusterView) bool { return v.Leader != "" && time.Since(v.at) <= maxViewAge })
 }
 
-// watchProcessors streams events from one processor at a time, moving to the next on failure, until ctx is canceled.
-func (r *Replica) watchProcessors(ctx context.Context) {
-	first := rand.IntN(len(r.cfg.Upstream)) // start at a random processor to spread the load from replicas
-	for failed := 0; ctx.Err() == nil; {
-		for i := range r.cfg.Upstream {
-			url := r.cfg.Upstream[(first+i)%len(r.cfg.Upstream)]
-			if r.watchProcessor(ctx, url) {
-				failed = 0
-				continue
-			}
-			failed++
-			if failed >= len(r.cfg.Upstream) && !wait.Sleep(ctx, viewRetryDelay) {
-				return
-			}
-		}
-	}
-}
-
-// watchProcessor streams events from the processor at url. It returns when the processor sends no cluster status for
-// viewTimeout, or reports twice in a row that it is not ready. The result is false if the processor was never ready or
-// the stream failed.
-func (r *Replica) watchProcessor(ctx context.Context, url string) (useful bool) {
-	var probes sync.WaitGroup
-	defer probes.Wait()
-	streaming, cancel := context.WithCancel(ctx)
-	defer cancel()
-	patience := time.AfterFunc(viewTimeout, cancel)
-	defer patience.Stop()
-	wasReady := true
-	var preferredAt time.Time
-	for e, err := range r.upstream.clients[url].ClusterEvents(streaming) {
-		if refusal, _ := errors.AsType[*api.Error](err); client.IsAuthError(err) {
-			r.upstream.refusal.Store(refusal) // the health monitor reports the refusal
-			return false
-		}
-		if err != nil {
-			r.upstream.failure.Store(&err)
-			r.log.Warn().Err(err).Str("upstream", url).Msg("failed to stream events from processor")
-			return false
-		}
-		if e.Cluster != nil && e.Cluster.Leader != "" && time.Since(r.upstream.leaderSeenAt) > maxViewAge {
-			// A recovery may have happened while this replica was stopped or cut off. Find out before the view makes
-			// the replica ready, or starts a snapshot install.
-			r.compareChains(ctx)
-		}
-		r.handleEvent(e)
-		if e.Cluster == nil {
-			continue
-		}
-		if e.Cluster.Leader != "" {
-			r.upstream.leaderSeenAt = time.Now()
-		}
-		ready := e.Cluster.Ready
-		if !ready && !wasReady {
-			// An election takes less time than the interval between two views, so this processor is probably
-			// partitioned, or behind.
-			break
-		}
-		wasReady = ready
-		if ready {
-			patience.Reset(viewTimeout)
-			useful = true
-		}
-		if ready && time.Since(preferredAt) >= preferInterval {
-			// Send transactions to the watched processor, because we receive failure events only from it. The API
-			// client may have switched away after one slow response. A dead processor sends no views, so it is never
-			// preferred again.
-			r.upstream.txs.Prefer(url)
-			if r.upstream.submitDenied.Load() || r.cfg.Token != "" && preferredAt.IsZero() {
-				// A busy processor may take longer than viewTimeout to respond, so the events must not wait.
-				probes.Go(func() { r.upstream.probeSubmit(streaming, url) })
-			}
-			preferredAt = time.Now()
-		}
-	}
-	return useful
-}
-
 // probeSubmit updates submitDenied by posting an empty batch to the processor at url. A token that may watch the
 // cluster does not necessarily have the submit scope, and a replica that is not ready gets no transactions to try.
 func (u *upstream) probeSubmit(ctx context.Context, url string) {
@@ -210,70 +124,11 @@ func (u *upstream) probeSubmit(ctx context.Context, url string) {
 	}
 }
 
-// handleEvent handles an event from a processor. Block events only raise the target height: the replica publishes its
-// own block events as it executes the blocks.
-func (r *Replica) handleEvent(e api.Event) {
-	switch {
-	case e.Block != nil:
-		r.follower.raiseTargetHeight(e.Block.Height)
-	case e.Cluster != nil:
-		v := &clusterView{Cluster: *e.Cluster, at: time.Now(), highest: e.Cluster.Height}
-		if v.readyAt = r.upstream.view().readyAt; v.Ready {
-			v.readyAt = v.at
-		}
-		// Prefer the leader for reads only when it changes. A dead leader stays in the views for a while, and we must
-		// not keep switching back to it.
-		newLeader := v.Leader != r.upstream.view().Leader
-		for i := range v.Members {
-			m := &v.Members[i]
-			v.highest = max(v.highest, m.Height)
-			v.prunedBelow = max(v.prunedBelow, m.Base)
-			if newLeader && m.ID == v.Leader {
-				r.upstream.reads.Prefer(m.API)
-			}
-		}
-		r.upstream.latest.Store(v)
-		r.upstream.refusal.Store(nil)
-		r.upstream.failure.Store(nil)
-		r.publishView()
-		r.follower.raiseTargetHeight(v.highest)
-	case e.TxFailed != nil:
-		r.fullNode.Events.Offer(e)
-	default:
-		r.fullNode.Events.Publish(e)
+// UpgradeStatus fetches the upgrade status from a processor.
+func (u *upstream) UpgradeStatus(ctx context.Context) (api.Upgrade, error) {
+	status, err := u.txs.Upgrade(ctx) // the timeout of u.reads is too short for this request
+	if err != nil {
+		return api.Upgrade{}, submitError(err)
 	}
-}
-
-// publishStaleViews calls [Replica.publishView] periodically while no processor responds, until ctx is canceled.
-// Otherwise the leader history would keep extending the last term, and the cluster watchers would receive nothing.
-func (r *Replica) publishStaleViews(ctx context.Context) {
-	for range wait.Ticks(ctx, staleViewInterval, nil) {
-		if time.Since(r.upstream.view().at) > maxViewAge {
-			r.publishView()
-		}
-	}
-}
-
-// publishView updates the leader history, the health monitor and the cluster watchers from the latest view. If that
-// view is stale, the leader's term ends at the time when the view arrived.
-func (r *Replica) publishView() {
-	r.publishMu.Lock()
-	defer r.publishMu.Unlock()
-	v := r.upstream.view()
-	stale := time.Since(v.at) > maxViewAge
-	if stale {
-		r.fullNode.Leaders.Record("", core.Term(v.Term), v.at)
-	} else {
-		r.fullNode.Leaders.Record(v.Leader, core.Term(v.Term), v.at)
-		for _, m := range v.Members {
-			r.fullNode.Leaders.ApplyReport(&m.NodeReport, v.at.Add(-time.Duration(m.ReportAgeMs)*time.Millisecond))
-		}
-	}
-	if _, cutOff := health.FindProblem(r.fullNode.Monitor.Problems(), api.ReasonIsolated); cutOff && !stale {
-		r.fullNode.Monitor.CheckNow()
-	}
-	if r.watchers.Active() {
-		c := r.Cluster()
-		r.watchers.PublishLatest(&c)
-	}
+	return status, nil
 }

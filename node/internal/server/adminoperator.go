@@ -11,11 +11,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
-// Operator contains the remaining procedures that only a cluster member can carry out.
+// Operator changes the settings that apply to the whole cluster.
 type Operator interface {
-	Backups
-	// Inspect collects diagnostics on a topic from this node and all its peers. It returns within 30 seconds.
-	Inspect(ctx context.Context, topic adminapi.Topic) []adminapi.Inspection
 	// Pause suspends automatic membership changes for the given duration; 0 resumes them. It may be called on any
 	// node, and returns once a majority has stored the change. If the request is rejected, an [*api.Error] gives the
 	// reason.
@@ -27,14 +24,25 @@ type Operator interface {
 	// warning about it. Like Pause, it may be called on any node, and returns once a majority has stored the change.
 	// It returns the height that follows the latest missing block.
 	AcceptLoss(ctx context.Context) (block.Height, error)
+}
+
+// Inspector collects diagnostics from the members.
+type Inspector interface {
+	// Inspect collects diagnostics on a topic from this node and all its peers. It returns within 30 seconds.
+	Inspect(ctx context.Context, topic adminapi.Topic) []adminapi.Inspection
+}
+
+// Bootstrapper starts a new chain.
+type Bootstrapper interface {
 	// Bootstrap allows a new chain to start for the first time. It may be called on any node. If the request is
 	// rejected, an [*api.Error] gives the reason.
 	Bootstrap(ctx context.Context) error
 }
 
-func (a *Admin) operator() (Operator, error) {
+// operator returns the backend, or an error if the node is a replica.
+func (a *Admin) operator() (*AdminBackend, error) {
 	if a.backend.Operator != nil {
-		return a.backend.Operator, nil
+		return &a.backend, nil
 	}
 	return nil, apierror.Rejected("a replica is not a cluster member: run this command with a processor's config")
 }

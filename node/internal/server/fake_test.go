@@ -73,7 +73,7 @@ type backend struct {
 func (b *backend) api() server.Backend {
 	return server.Backend{
 		StatusReporter: b, Submitter: b, BlockReader: b, AccountReader: b, StateReader: b, Application: b,
-		EventSource: b, ClusterReporter: b, LeaseHolder: b, MetricsSource: b,
+		EventSource: b, ClusterReporter: b, UpgradeReporter: b, LeaseHolder: b, MetricsSource: b,
 	}
 }
 

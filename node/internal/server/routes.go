@@ -249,7 +249,7 @@ func (s *Server) routes(scrape http.Handler) []route {
 		name:  "getLeaders", summary: "Returns the leader history since this node started.", response: api.Leaders{},
 	}, {
 		method: get, path: "/v1/upgrade", pool: s.reads, handle: s.getUpgrade, scopes: readOrMonitor,
-		needs: []any{b.ClusterReporter},
+		needs: []any{b.UpgradeReporter},
 		name:  "getUpgrade", summary: "Returns the code versions and any pending upgrade.", response: api.Upgrade{},
 	}, {
 		method: get, path: "/v1/openapi.json", pool: s.reads, handle: s.getOpenAPI, needs: []any{b.Application},

@@ -74,7 +74,7 @@ func (t *Tracker) applyRejection(r *peerapi.Rejection, swept bool) {
 		t.cfg.Logger.Error().Err(err).Msg("failed to check a transaction rejection against the chain")
 		return
 	}
-	receipt, included, base, err := t.cfg.History.LookupLocal(r.Hash)
+	receipt, included, base, err := t.cfg.Receipts.LookupLocal(r.Hash)
 	if err != nil {
 		t.cfg.Logger.Error().Err(err).Msg("failed to look up rejected transaction")
 		return

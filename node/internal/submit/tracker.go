@@ -45,14 +45,16 @@ type Config struct {
 	Events   *pubsub.Topic[api.Event]        // receives an event for each failed transaction
 	Executor *statemachine.Executor
 	Election interface{ Status() core.Status } // implemented by *driver.Node
-	Health   interface{ ReadOnly() bool }      // implemented by *cluster.Health
+	Health   interface{ ReadOnly() bool }      // implemented by *fitness.Space
+	// Recovery is implemented by *membership.KeyRotation.
+	Recovery interface{ CheckRecovering() *api.Error }
 	// Network is implemented by *cluster.LatencyMonitor. If it is nil, forwarding is not paced.
-	Network interface{ PipelineIntervalTo(id string) time.Duration }
-	Peers   Peers
-	Pool    Pool
-	Chain   Chain
-	History History
-	Reader  Reader
+	Network  interface{ PipelineIntervalTo(id string) time.Duration }
+	Peers    Peers
+	Pool     Pool
+	Chain    Chain
+	Receipts Receipts
+	Reader   Reader
 	// Latency, if it is not nil, observes how long each pending transaction took to become final. A transaction that is
 	// rejected or already final is not observed, so a client cannot use such transactions to distort the metric.
 	Latency interface{ Observe(seconds float64) }
@@ -73,18 +75,19 @@ type Chain interface {
 	HashAt(h block.Height) (block.Hash, error)
 }
 
-// History looks up the receipts of final transactions; see [lookup.History]. LookupLocal is local, whereas
+// Receipts looks up the receipts of final transactions; see [lookup.Finder]. LookupLocal is local, whereas
 // ReceiptOfUsedNonce also queries other members.
-type History interface {
+type Receipts interface {
 	LookupLocal(tx block.Hash) (r api.Receipt, found bool, base block.Height, err error)
 	ReceiptOfUsedNonce(ctx context.Context, tx block.Hash, nonce statemachine.AccountNonce, unusedAt block.Height,
 	) (r api.Receipt, found bool, err error)
 }
 
-// Reader performs linearizable reads of the state, and converts read errors into API errors. See reads.Reader.
+// Reader reads the state and the events of final blocks, and converts read errors into API errors. See reads.Reader.
 type Reader interface {
 	ConsistentState(ctx context.Context) (*statemachine.State, error)
 	ClientError(st *statemachine.State, err error) error
+	ReceiptEvents(ctx context.Context, h block.Height) (*block.Events, error)
 }
 
 // Peers sends requests to other members. *peerapi.Client implements it.

@@ -86,7 +86,7 @@ func newTrackerFixture(t *testing.T) *trackerFixture {
 		ID: "node1", Inc: core.Inc{1}, Boot: 1, MaxPending: 10_000, MaxPendingBytes: 1 << 20,
 		PendingTimeout: 30 * time.Second,
 		Logger:         zerolog.Nop(), View: &b.view, Events: &pubsub.Topic[api.Event]{}, Executor: b.exec,
-		Election: b, Health: b, Peers: peers{b}, Pool: pool{b}, Chain: b, History: b, Reader: b,
+		Election: b, Health: b, Peers: peers{b}, Pool: pool{b}, Chain: b, Receipts: b, Reader: b,
 	})
 	t.Cleanup(func() { _ = b.Close() })
 	return b
@@ -551,4 +551,8 @@ func (b *trackerFixture) parse(raw *block.Tx) *statemachine.Tx {
 		b.t.Fatal(err)
 	}
 	return tx
+}
+
+func (*trackerFixture) ReceiptEvents(context.Context, block.Height) (*block.Events, error) {
+	return nil, nil
 }

@@ -155,7 +155,7 @@ func historyCases() []adviceCase {
 			[]extent{allNodes},
 			restore,
 			func(p *testCluster, on []*machine) {
-				if _, err := on[1].node().AcceptLoss(p.t.Context()); err != nil {
+				if _, err := on[1].node().Admin.AcceptLoss(p.t.Context()); err != nil {
 					p.reportProblem("accept the loss: %v", err)
 				}
 				each(func(_ *testCluster, m *machine) { m.kill(true) })(p, on)
@@ -408,7 +408,7 @@ func restartWith(change func(*machine)) func(*testCluster, []*machine) {
 
 // mayStop runs `check --stop` on a machine.
 func (m *machine) mayStop() error {
-	for _, a := range m.node().Inspect(context.Background(), adminapi.TopicCluster) {
+	for _, a := range m.node().Admin.Inspect(context.Background(), adminapi.TopicCluster) {
 		var c api.Cluster
 		if a.ID == m.id && json.Unmarshal(a.Result, &c) == nil {
 			return health.CheckStop(&c, m.id)

@@ -58,7 +58,7 @@ func TestSnapshotsLeaveNoGapInBackups(t *testing.T) {
 				if !d.allReadyVoters() || m.height() < saved {
 					return false
 				}
-				status, err := m.node().BackupStatus(t.Context())
+				status, err := m.node().Admin.BackupStatus(t.Context())
 				return err == nil && status.Blocks.From <= saved+1
 			})
 		}
@@ -114,7 +114,7 @@ func TestPruningWaitsForBackups(t *testing.T) {
 type streamingNode struct{ backedUpNode }
 
 func (n streamingNode) ExportState(ctx context.Context, w io.Writer) error {
-	return n.node.ExportState(ctx, w)
+	return n.node.Admin.ExportState(ctx, w)
 }
 
 // heldStates is a backup store that accepts no state until release is closed.
@@ -150,7 +150,7 @@ func TestBackupsDuringAnExport(t *testing.T) {
 			done <- err
 		}()
 		status := func(m *machine) adminapi.BackupStatus {
-			s, err := m.node().BackupStatus(t.Context())
+			s, err := m.node().Admin.BackupStatus(t.Context())
 			if err != nil {
 				t.Error(err)
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/shellquote"
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/internal/cluster"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
@@ -43,7 +43,7 @@ func (n *Node) Sync() (*SyncResult, error) {
 	}
 	res := &SyncResult{Changed: []string{}, Warnings: []string{}}
 	n.markKey(cfg, res)
-	n.updatePeers(cfg, stored, func(config.Peer, cluster.StoredPeer) bool { return true }, res)
+	n.updatePeers(cfg, stored, func(config.Peer, membership.StoredPeer) bool { return true }, res)
 	return res, nil
 }
 
@@ -66,9 +66,9 @@ func (n *Node) SyncScheduled(ctx context.Context) (*SyncResult, error) {
 		return nil, err
 	}
 	former := readFormerAddrs(cfg)
-	hasMoved := func(listed config.Peer, x cluster.StoredPeer) bool {
+	hasMoved := func(listed config.Peer, x membership.StoredPeer) bool {
 		arrived := func(m api.Member) bool { return m.ID == x.ID && m.Alive && m.Addr == x.Peer }
-		return cluster.ContainsAddr(former, listed.Addr) && slices.ContainsFunc(status.Members, arrived)
+		return membership.ContainsAddr(former, listed.Addr) && slices.ContainsFunc(status.Members, arrived)
 	}
 	n.markKey(cfg, res)
 	if status.Leader != "" { // otherwise the stored members may be older than the config
@@ -78,7 +78,7 @@ func (n *Node) SyncScheduled(ctx context.Context) (*SyncResult, error) {
 }
 
 // loadMember returns the config and the stored members of a processor that has joined a cluster.
-func (n *Node) loadMember() (cfg *config.Config, stored cluster.StoredPeers, err error) {
+func (n *Node) loadMember() (cfg *config.Config, stored membership.StoredPeers, err error) {
 	if cfg, err = n.Binary.Load(n.ConfigFile); err != nil {
 		return nil, stored, err
 	}
@@ -145,7 +145,7 @@ func (n *Node) markKey(cfg *config.Config, res *SyncResult) {
 // updatePeers writes the members in stored to the config file. mayMove decides whether the stored address of a member
 // replaces the address that the file lists for it.
 func (n *Node) updatePeers(
-	cfg *config.Config, stored cluster.StoredPeers, mayMove func(config.Peer, cluster.StoredPeer) bool, res *SyncResult,
+	cfg *config.Config, stored membership.StoredPeers, mayMove func(config.Peer, membership.StoredPeer) bool, res *SyncResult,
 ) {
 	members, changed := comparePeers(cfg, stored)
 	if len(changed) == 0 {
@@ -159,7 +159,7 @@ func (n *Node) updatePeers(
 		switch x, _ := stored.Find(listed.ID); {
 		case i >= 0 && !mayMove(listed, x):
 			members[i].Addr = listed.Addr
-		case i < 0 && !stored.Uses(listed.Addr) && !cluster.ContainsAddr(former, listed.Addr):
+		case i < 0 && !stored.Uses(listed.Addr) && !membership.ContainsAddr(former, listed.Addr):
 			// The config file may be the only record of that machine, which could be recovered beside the cluster (F1).
 			res.Warnings = append(res.Warnings, fmt.Sprintf("peers in %s stays outdated until the node has stored the "+
 				"old address of %s, %s, to keep watching it: restart the node", n.ConfigFile, listed.ID, listed.Addr))
@@ -200,7 +200,7 @@ func (b *Binary) OutdatedPeers(file string) []string {
 // comparePeers returns the list of peers that cfg should contain, and the ids whose entries differ. It reports no
 // difference for a node that has been removed or replaced. Nor does it for the only remaining member, because an
 // outdated list is safer than a list with which the node could bootstrap alone.
-func comparePeers(cfg *config.Config, stored cluster.StoredPeers) (members []config.Peer, changed []string) {
+func comparePeers(cfg *config.Config, stored membership.StoredPeers) (members []config.Peer, changed []string) {
 	members = admittedPeers(cfg, stored)
 	if own, _ := stored.Find(cfg.ID); own.Removed || !hasFormed(cfg, stored) || len(members) < 2 {
 		return nil, nil
@@ -210,7 +210,7 @@ func comparePeers(cfg *config.Config, stored cluster.StoredPeers) (members []con
 
 // admittedPeers returns the members and invited nodes in stored as a list of peers. The node of cfg keeps the address
 // from its config.
-func admittedPeers(cfg *config.Config, stored cluster.StoredPeers) (peers []config.Peer) {
+func admittedPeers(cfg *config.Config, stored membership.StoredPeers) (peers []config.Peer) {
 	for _, x := range stored.Peers {
 		if x.ID == cfg.ID {
 			self, _ := cfg.Self()
@@ -226,7 +226,7 @@ func admittedPeers(cfg *config.Config, stored cluster.StoredPeers) (peers []conf
 // hasFormed reports whether stored proves that the cluster of cfg has formed. The bootstrap's own configuration, whose
 // term is 0, is no proof, because a crash may still erase it. Neither is a list with another key for this node, which
 // may be left over from another chain.
-func hasFormed(cfg *config.Config, stored cluster.StoredPeers) bool {
+func hasFormed(cfg *config.Config, stored membership.StoredPeers) bool {
 	self, _ := cfg.Self()
 	own, _ := stored.Find(cfg.ID)
 	return stored.Version.CTerm > 0 && (own.Removed || strings.EqualFold(own.Key.String(), self.PublicKey))
@@ -234,14 +234,14 @@ func hasFormed(cfg *config.Config, stored cluster.StoredPeers) bool {
 
 // readStoredPeers reads the member list in meta_dir. It does not open the data directory, whose lock could keep the
 // node from starting.
-func readStoredPeers(cfg *config.Config) (cluster.StoredPeers, error) {
+func readStoredPeers(cfg *config.Config) (membership.StoredPeers, error) {
 	like := processor.NewConfig(&config.Node{Config: cfg})
 	return like.PeersFile().Read()
 }
 
 // readFormerAddrs returns the former addresses that the node has stored in meta_dir. An unreadable file counts as
 // empty, so that no address is dropped.
-func readFormerAddrs(cfg *config.Config) []cluster.FormerAddr {
+func readFormerAddrs(cfg *config.Config) []membership.FormerAddr {
 	like := processor.NewConfig(&config.Node{Config: cfg})
 	former, err := like.PeersFile().ReadFormer()
 	if err != nil {

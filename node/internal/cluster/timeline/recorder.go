@@ -17,6 +17,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/consensus"
 	"github.com/baton-ha/baton/node/internal/consensus/replication"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/health/fitness"
+	"github.com/baton-ha/baton/node/internal/membership"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/node/internal/transport/peerapi"
 	"github.com/baton-ha/baton/raftify/core"
@@ -34,17 +36,17 @@ const (
 // Config contains the dependencies of a Recorder.
 type Config struct {
 	ID       string
-	Journal  *Journal
+	Timeline *Log
 	Election *driver.Node
-	Leaders  *cluster.LeaderHistory
+	Leaders  *cluster.LeaderLog
 	Peers    *cluster.StatusPoller
-	Health   *cluster.Health
+	Health   *fitness.Monitor
 	Store    *blockstore.Store
 	Timing   core.Timing
 	Logger   zerolog.Logger
 }
 
-// Recorder adds the events that a processor observes to its journal, and also logs them, so that an incident can be
+// Recorder adds the events that a processor observes to its timeline, and also logs them, so that an incident can be
 // reconstructed from the log of any node. Event, RecordConfiguration and ElectionCause must be called from the owner
 // loop; the other methods may be called from any goroutine.
 type Recorder struct {
@@ -66,7 +68,7 @@ func NewRecorder(cfg Config) *Recorder {
 	return &Recorder{cfg: cfg, members: cfg.Election.Status().Cfg, alive: map[core.NodeID]bool{}}
 }
 
-// record adds an entry to the journal, and logs it unless it is a duplicate. If e.Time is zero, the current time is
+// record adds an entry to the timeline, and logs it unless it is a duplicate. If e.Time is zero, the current time is
 // used.
 func (r *Recorder) record(level zerolog.Level, e adminapi.HistoryEntry, format string, args ...any) {
 	if e.Time == 0 {
@@ -74,7 +76,7 @@ func (r *Recorder) record(level zerolog.Level, e adminapi.HistoryEntry, format s
 	}
 	e.Text = fmt.Sprintf(format, args...)
 	e.SeenBy = []string{r.cfg.ID}
-	if r.cfg.Journal.add(e) {
+	if r.cfg.Timeline.add(e) {
 		r.cfg.Logger.WithLevel(level).Msg(e.Text)
 	}
 }
@@ -98,7 +100,7 @@ func (r *Recorder) dedupKey(parts ...any) string {
 // RecordStart records that this node is starting, and the version of its binary.
 func (r *Recorder) RecordStart(version string) {
 	level, after := zerolog.DebugLevel, "" // debug level, because the node logs its own message once it has started
-	if r.cfg.Journal.lastKind(r.cfg.ID, kindStart, kindStop) == kindStart {
+	if r.cfg.Timeline.lastKind(r.cfg.ID, kindStart, kindStop) == kindStart {
 		level, after = zerolog.WarnLevel, "; its previous run did not shut down gracefully"
 	}
 	r.record(level, adminapi.HistoryEntry{Kind: kindStart, Member: r.cfg.ID}, "%s starts with version %s%s",
@@ -179,7 +181,7 @@ func (r *Recorder) RecordConfiguration(cfg core.Configuration) {
 		"added": "joins as a learner", "removed": "is removed", "promoted": "becomes a voter",
 		"demoted": "loses its vote", "moved": "has a new address",
 	}
-	for _, e := range cluster.MemberChanges(old, cfg) {
+	for _, e := range membership.MemberChanges(old, cfg) {
 		m, ok := cfg.Member(core.NodeID(e.ID))
 		if !ok || e.Change == "removed" {
 			m, _ = old.Member(core.NodeID(e.ID))
@@ -309,7 +311,7 @@ func (r *Recorder) pollMembers() {
 		case !m.Alive && m.Heard:
 			e := adminapi.HistoryEntry{Time: time.Now().Add(-m.LastHeard).UnixMilli(), Kind: kindSilent, Member: id}
 			r.record(zerolog.WarnLevel, e, "%s stops responding: %v", name, health.Assess(new(r.cfg.Peers.Cluster())))
-		case m.Alive && r.cfg.Journal.lastKind(id, kindSilent, kindReturned) == kindSilent:
+		case m.Alive && r.cfg.Timeline.lastKind(id, kindSilent, kindReturned) == kindSilent:
 			e := adminapi.HistoryEntry{Kind: kindReturned, Member: id}
 			r.record(zerolog.InfoLevel, e, "%s responds again", name)
 		}

@@ -21,7 +21,7 @@ var errNotJoined = errors.New("this node has not yet compared its chain with the
 // Receipt returns the receipt of a final transaction, or false if the transaction is definitely not in any final
 // block. It returns ErrHistoryUnavailable if this cannot be determined at the moment, and ErrReceiptGone if it can no
 // longer be determined at all.
-func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
+func (h *Finder) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool, error) {
 	local, err := h.search(tx)
 	if err != nil || local.Found || h.searchedAllAbove(extents{local.Extent}, 0) {
 		return local.Receipt, local.Found, err
@@ -34,7 +34,7 @@ func (h *History) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool
 //
 // A result of false makes the client sign its payment again, so it requires proof: either a different final transaction
 // with the same nonce, or a search of every block above unusedAt (PROTOCOL T4).
-func (h *History) ReceiptOfUsedNonce(
+func (h *Finder) ReceiptOfUsedNonce(
 	ctx context.Context, tx block.Hash, nonce statemachine.AccountNonce, unusedAt block.Height,
 ) (api.Receipt, bool, error) {
 	if h.mayBeForked() {
@@ -62,13 +62,13 @@ func (h *History) ReceiptOfUsedNonce(
 
 // LookupLocal searches only this node's final blocks for a transaction. If the transaction is not found, it may still
 // be in a block below the returned base height.
-func (h *History) LookupLocal(tx block.Hash) (rec api.Receipt, ok bool, base block.Height, err error) {
+func (h *Finder) LookupLocal(tx block.Hash) (rec api.Receipt, ok bool, base block.Height, err error) {
 	local, err := h.search(tx)
 	return local.Receipt, local.Found, local.Base, err
 }
 
 // ServeReceipt responds to another member's receipt query, using only this processor's data.
-func (h *History) ServeReceipt(ctx context.Context, q peerapi.ReceiptQuery) (peerapi.ReceiptResponse, error) {
+func (h *Finder) ServeReceipt(ctx context.Context, q peerapi.ReceiptQuery) (peerapi.ReceiptResponse, error) {
 	if h.mayBeForked() {
 		return peerapi.ReceiptResponse{}, errNotJoined
 	}
@@ -81,12 +81,12 @@ func (h *History) ServeReceipt(ctx context.Context, q peerapi.ReceiptQuery) (pee
 
 // mayBeForked reports whether this processor stores blocks but has never adopted a leader's chain. The blocks may have
 // been imported from a dead fork, so they prove nothing.
-func (h *History) mayBeForked() bool {
+func (h *Finder) mayBeForked() bool {
 	return h.cfg.Chain.Height() > 0 && h.cfg.Store.SyncedTerm() == 0
 }
 
 // search looks up a transaction in this node's final blocks, and reports which blocks it has searched.
-func (h *History) search(tx block.Hash) (peerapi.ReceiptResponse, error) {
+func (h *Finder) search(tx block.Hash) (peerapi.ReceiptResponse, error) {
 	for {
 		// Read the extent first, because the lookup may miss blocks that are added while it runs.
 		local := h.extent()
@@ -107,7 +107,7 @@ func (h *History) search(tx block.Hash) (peerapi.ReceiptResponse, error) {
 
 // searchedAllAbove reports whether the searched extents include every block above the given height that was final on
 // this node when the search started.
-func (h *History) searchedAllAbove(searched extents, height block.Height) bool {
+func (h *Finder) searchedAllAbove(searched extents, height block.Height) bool {
 	return searched.lowestServedHeight() <= height+1
 }
 
@@ -115,7 +115,7 @@ var errNotIndexed = errors.New("the transaction is in a final block, but its rec
 
 // findConflict reports whether a transaction other than q.Tx has recently consumed q.Nonce. local describes the blocks
 // in which the caller has failed to find q.Tx.
-func (h *History) findConflict(ctx context.Context, q peerapi.ReceiptQuery, local peerapi.Extent) (bool, error) {
+func (h *Finder) findConflict(ctx context.Context, q peerapi.ReceiptQuery, local peerapi.Extent) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, remoteTimeout)
 	defer cancel()
 	use, found, err := h.nonces.find(ctx, *q.Nonce, local.Base, local.Height)
@@ -133,7 +133,7 @@ func (h *History) findConflict(ctx context.Context, q peerapi.ReceiptQuery, loca
 
 // queryPeers queries all other members concurrently for the receipt of a transaction that can only be above the height
 // unusedAt. local describes the blocks that this node has already searched.
-func (h *History) queryPeers(ctx context.Context, q peerapi.ReceiptQuery, local peerapi.Extent, unusedAt block.Height,
+func (h *Finder) queryPeers(ctx context.Context, q peerapi.ReceiptQuery, local peerapi.Extent, unusedAt block.Height,
 ) (api.Receipt, bool, error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()

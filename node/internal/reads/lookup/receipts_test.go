@@ -190,7 +190,7 @@ func (c *faultyChain) Receipt(tx block.Hash) (api.Receipt, bool, error) {
 func TestExecutedTransactionIsNeverDenied(t *testing.T) {
 	blocks := nonceChain(9)
 	c := &faultyChain{fakeNode: newFakeNode(pruned(t, blocks, 4), blocks)}
-	h := NewHistory(Config{Store: c.Store, Chain: c, Repairer: repair.New(repair.Config{Store: c.Store}), Remote: &members{}})
+	h := NewFinder(Config{Store: c.Store, Chain: c, Repairer: repair.New(repair.Config{Store: c.Store}), Remote: &members{}})
 	resend := func(fault string, unusedAt block.Height, want error) {
 		t.Helper()
 		_, found, err := h.ReceiptOfUsedNonce(t.Context(), blocks[6].Txs[0].Hash(), nonceAt(6), unusedAt)
