@@ -279,7 +279,7 @@ func checkCrashed(t *testing.T, disk *vfs.MemFS, acked int, want []string, k int
 // After a crash while a data directory is being created, the directory must open no matter which of its entries
 // survived. This is why failStopFS.Create syncs the directory.
 func TestCrashWhileCreating(t *testing.T) {
-	seeds := []uint64{5, 4, 3, 2, 1, 0} // seed 5 found the original bug
+	seeds := []uint64{5, 4, 3, 2, 1, 0} // the first seed fails without that sync
 	for _, seed := range seeds[:effort(6, 6, 1)] {
 		var clones []*vfs.MemFS
 		mem := vfs.NewCrashableMem()

@@ -38,7 +38,7 @@
 //     (restore.go).
 //   - internal/catchup/fastsync verifies snapshots. The core treats a snapshot as committed and replaces the chain
 //     with it (R11).
-//   - internal/transport/peer authenticates members, and internal/cluster/admission.go decides which node keys are
+//   - internal/transport/peer authenticates members, and internal/membership/admission.go decides which node keys are
 //     accepted. The core trusts every message from a member (K8, K9).
 //   - [submit.Tracker.completeIncluded] acknowledges a transaction to the client, and internal/submit/rejection.go
 //     rejects it. Clients rely on both responses being final (T3).

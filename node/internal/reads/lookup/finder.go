@@ -56,7 +56,7 @@ type BlockFetcher interface {
 	Block(ctx context.Context, h block.Height) (block.Final, error)
 }
 
-// Config contains the dependencies of a History.
+// Config contains the dependencies of a Finder.
 type Config struct {
 	Store    *blockstore.Store
 	Chain    Chain
@@ -66,8 +66,8 @@ type Config struct {
 	Logger   zerolog.Logger
 }
 
-// Finder looks up final blocks and receipts, first locally and then on the other members. Create a History with
-// [NewHistory]. It is safe for concurrent use.
+// Finder looks up final blocks and receipts, first locally and then on the other members. Create a Finder with
+// [NewFinder]. It is safe for concurrent use.
 type Finder struct {
 	cfg    Config
 	nonces *nonceCache
@@ -75,7 +75,7 @@ type Finder struct {
 	slots  chan struct{}
 }
 
-// NewFinder returns a History.
+// NewFinder returns a Finder.
 func NewFinder(cfg Config) *Finder {
 	return &Finder{
 		cfg: cfg, nonces: newNonceCache(cfg.Chain), blocks: newBlockCache(cfg.Blocks),

@@ -153,7 +153,7 @@ func isUnavailable(err error) bool {
 	return ok && e.Code == api.CodeUnavailable
 }
 
-// fakeNode provides a History with the local chain, and with peers that serve all blocks. Tests can replace fetch.
+// fakeNode provides a Finder with the local chain, and with peers that serve all blocks. Tests can replace fetch.
 type fakeNode struct {
 	*blockstore.Store
 	height block.Height
