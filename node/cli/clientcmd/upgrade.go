@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -73,8 +72,7 @@ func newUpgradeProposeCmd(p *cmdutil.Program) *cobra.Command {
 			if err := chain.CheckVersion(req.Version); err != nil {
 				return fmt.Errorf("--to: %w", err)
 			}
-			var r adminapi.UpgradeResult
-			err := admin.Call(cmd.Context(), http.MethodPost, "/upgrade", req, &r)
+			r, err := admin.Client().Upgrade(cmd.Context(), req)
 			p.Warn(cmd, r.Warnings)
 			if err == nil && wait > 0 {
 				r.Upgrade, err = admin.AwaitVersion(cmd.Context(), r.Upgrade, req.Version, wait)
@@ -105,11 +103,11 @@ func newUpgradeCancelCmd(p *cmdutil.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cancel", Short: "Cancel the pending upgrade", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			u, err := admin.Upgrade(cmd.Context(), http.MethodPost, adminapi.UpgradeRequest{Op: adminapi.UpgradeCancel})
+			r, err := admin.Client().Upgrade(cmd.Context(), adminapi.UpgradeRequest{Op: adminapi.UpgradeCancel})
 			if err != nil {
 				return err
 			}
-			return output.Result(cmd, admin.AsJSON, u, "%s", describeUpgrade(&u, noUpgrade))
+			return output.Result(cmd, admin.AsJSON, r.Upgrade, "%s", describeUpgrade(&r.Upgrade, noUpgrade))
 		},
 	}
 	admin.Add(cmd, p)
@@ -158,7 +156,7 @@ func newUpgradeConfirmCmd(p *cmdutil.Program) *cobra.Command {
 func fetchUpgradeStatus(ctx context.Context, f *cmdutil.APIFlags) (api.Upgrade, error) {
 	if f.Config != "" {
 		n := operator.Node{Binary: &f.Program.Binary, ConfigFile: f.Config, Timeout: f.Timeout}
-		return n.Upgrade(ctx, http.MethodGet, nil)
+		return n.Client().UpgradeStatus(ctx)
 	}
 	ctx, c, done, err := f.Open(ctx)
 	if err != nil {
@@ -271,11 +269,11 @@ func newUpgradeRehearseCmd(p *cmdutil.Program) *cobra.Command {
 				return fmt.Errorf("--to: %w", err)
 			}
 			progress.Reportf(cmd.Context(), "waiting for the node to check its state and replay the blocks")
-			var r adminapi.Rehearsal
-			if err := admin.Call(cmd.Context(), http.MethodPost, "/upgrade/rehearse", req, &r); err != nil {
+			r, err := admin.Client().RehearseUpgrade(cmd.Context(), req)
+			if err != nil {
 				return err
 			}
-			err := output.Result(cmd, admin.AsJSON, r, "%s", formatRehearsal(&r))
+			err = output.Result(cmd, admin.AsJSON, r, "%s", formatRehearsal(&r))
 			p.Warn(cmd, r.Warnings)
 			if err == nil && !r.Deterministic {
 				err = errors.New(

@@ -1,14 +1,10 @@
 package clustercmd
 
 import (
-	"net/http"
-
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
-	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 func newLeaderTransferCmd(p *cmdutil.Program) *cobra.Command {
@@ -22,9 +18,7 @@ func newLeaderTransferCmd(p *cmdutil.Program) *cobra.Command {
 			"timeout. Without --to, the leader picks its successor. The command fails if no node is up to date.",
 		Example: "  baton leader transfer --to node2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var leader api.Leader
-			req := adminapi.TransferRequest{To: to}
-			err := admin.Call(cmd.Context(), http.MethodPost, "/leader/transfer", req, &leader)
+			leader, err := admin.Client().TransferLeadership(cmd.Context(), to)
 			if err != nil {
 				return err
 			}

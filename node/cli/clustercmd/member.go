@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -26,8 +25,8 @@ func newMemberListCmd(p *cmdutil.Program) *cobra.Command {
 		Use: "list", Short: "List the members of the cluster, with their node keys", Args: cobra.NoArgs,
 		Example: "  baton member list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var status api.Status
-			if err := admin.Call(cmd.Context(), http.MethodGet, "/status", nil, &status); err != nil {
+			status, err := admin.Client().Status(cmd.Context())
+			if err != nil {
 				return err
 			}
 			return output.Result(cmd, admin.AsJSON, adminapi.MembersOf(status), "%s", formatMembers(&status))

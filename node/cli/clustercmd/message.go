@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"cmp"
-	"net/http"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -46,8 +45,8 @@ func newMessageEnableCmd(p *cmdutil.Program) *cobra.Command {
 }
 
 func setDisabled(f *cmdutil.AdminFlags, cmd *cobra.Command, req adminapi.DisableRequest) error {
-	var d adminapi.Disabled
-	if err := f.Call(cmd.Context(), http.MethodPost, "/disabled", req, &d); err != nil {
+	d, err := f.Client().Disable(cmd.Context(), req)
+	if err != nil {
 		return err
 	}
 	return output.Result(cmd, f.AsJSON, d, "disabled in version %s: %s\n", d.Version,

@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -52,9 +51,7 @@ func newResumeCmd(p *cmdutil.Program) *cobra.Command {
 }
 
 func setPause(f *cmdutil.AdminFlags, cmd *cobra.Command, length time.Duration) error {
-	var paused adminapi.PauseResult
-	req := adminapi.PauseRequest{DurationMs: length.Milliseconds()}
-	err := f.Call(cmd.Context(), http.MethodPost, "/pause", req, &paused)
+	paused, err := f.Client().Pause(cmd.Context(), length)
 	switch {
 	case err != nil:
 		return err

@@ -1,14 +1,11 @@
 package clustercmd
 
 import (
-	"net/http"
-
 	"github.com/spf13/cobra"
 
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/internal/host"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
-	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 func newReloadCmd(p *cmdutil.Program) *cobra.Command {
@@ -27,8 +24,8 @@ func newReloadCmd(p *cmdutil.Program) *cobra.Command {
 				return err
 			}
 			host.ChownKeys(cmd.Context(), cfg.Service())
-			var done adminapi.ReloadResult
-			if err := admin.Call(cmd.Context(), http.MethodPost, "/reload", nil, &done); err != nil {
+			done, err := admin.Client().Reload(cmd.Context())
+			if err != nil {
 				return err
 			}
 			return output.Result(cmd, admin.AsJSON, done, "%s\n", cmdutil.FormatReloadResult(done))

@@ -72,7 +72,7 @@ func (f *APIFlags) Open(parent context.Context) (ctx context.Context, c *client.
 			return nil, nil, nil, err
 		}
 		urls = []string{"http://admin"}
-		opts.HTTP = admin.NewClient(cfg.Paths().DataDir)
+		opts.HTTP = admin.NewHTTPClient(cfg.Paths().DataDir)
 	} else if opts.Token, err = f.token.secret(); err != nil {
 		return nil, nil, nil, err
 	}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 
 	"filippo.io/age"
@@ -21,7 +20,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/backup"
 	"github.com/baton-ha/baton/node/internal/pkg/progress"
 	"github.com/baton-ha/baton/node/internal/recovery"
-	"github.com/baton-ha/baton/node/internal/transport/admin"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )
@@ -84,7 +82,7 @@ func formatBackup(to string, res *backup.Result) string {
 }
 
 // BackupNode implements [backup.Node] for the running node that --config selects, using its admin socket. It is
-// exported for the tests in package rootcmd, which run backups with a faulty store.
+// exported for the tests in node/test/cli, which run backups with a faulty store.
 type BackupNode struct {
 	cmdutil.AdminFlags
 	config *config.Config
@@ -112,7 +110,7 @@ func (n *BackupNode) Prepare(job *backup.Job) (err error) {
 
 // BackupStatus implements [backup.Node].
 func (n *BackupNode) BackupStatus(ctx context.Context) (s adminapi.BackupStatus, err error) {
-	if err = n.Call(ctx, http.MethodGet, "/backup", nil, &s); err != nil {
+	if s, err = n.Client().BackupStatus(ctx); err != nil {
 		return s, err
 	}
 	if n.source.IsZero() && n.config != nil {
@@ -137,25 +135,17 @@ func (n *BackupNode) genesisSource(reported block.Hash) (block.Hash, error) {
 
 // RecordBackup implements [backup.Node].
 func (n *BackupNode) RecordBackup(ctx context.Context, r adminapi.BackupRecord) error {
-	return n.Call(ctx, http.MethodPost, "/backup", r, &struct{}{})
+	return n.Client().RecordBackup(ctx, r)
 }
 
 // ExportState implements [backup.Node].
 func (n *BackupNode) ExportState(ctx context.Context, w io.Writer) error {
-	return n.download(ctx, w, "/backup/state")
+	return n.ClientFor(n.config).ExportState(ctx, w)
 }
 
 // ExportHistory implements [backup.Node].
 func (n *BackupNode) ExportHistory(ctx context.Context, w io.Writer, blocks block.HeightRange) error {
-	return n.download(ctx, w, fmt.Sprintf("/history?from=%d&to=%d", blocks.From, blocks.To))
-}
-
-func (n *BackupNode) download(ctx context.Context, w io.Writer, path string) error {
-	dataDir := n.config.Paths().DataDir
-	return admin.CallRaw(ctx, n.config.ID, dataDir, http.MethodGet, path, nil, func(r io.Reader) error {
-		_, err := io.Copy(w, r)
-		return err
-	})
+	return n.ClientFor(n.config).ExportHistory(ctx, w, blocks)
 }
 
 // Manifest implements [backup.Node]. It rereads the node's files, because the processor key may have been rotated

@@ -1,11 +1,8 @@
 package datacmd
 
 import (
-	"net/http"
-
 	"github.com/spf13/cobra"
 
-	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
 )
@@ -21,8 +18,8 @@ func newBlockAcceptLossCmd(p *cmdutil.Program) *cobra.Command {
 			"restarts and machine replacements. If more history is lost, the warning returns.",
 		Example: "  baton block accept-loss",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var below block.Height
-			if err := admin.Call(cmd.Context(), http.MethodPost, "/history/accept-loss", nil, &below); err != nil {
+			below, err := admin.Client().AcceptLoss(cmd.Context())
+			if err != nil {
 				return err
 			}
 			return output.Result(cmd, admin.AsJSON, map[string]any{"blocks_lost_below": below},

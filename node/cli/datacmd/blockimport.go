@@ -2,10 +2,8 @@ package datacmd
 
 import (
 	"bufio"
-	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -16,7 +14,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/archive"
 	"github.com/baton-ha/baton/node/internal/pkg/progress"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
-	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
 func newBlockImportCmd(p *cmdutil.Program) *cobra.Command {
@@ -84,12 +81,9 @@ func newBlockImportCmd(p *cmdutil.Program) *cobra.Command {
 
 // importHistory streams the output of `backup blocks` to the node running in dataDir, and prints the result.
 func importHistory(cmd *cobra.Command, dataDir string, history io.Reader, asJSON bool) error {
-	var res adminapi.ImportedHistory
 	ctx := cmd.Context()
 	history = progress.NewReader(ctx, history, "importing old blocks")
-	err := admin.CallRaw(ctx, "the node", dataDir, http.MethodPost, "/history", history, func(r io.Reader) error {
-		return json.NewDecoder(r).Decode(&res)
-	})
+	res, err := admin.Client{Node: "the node", DataDir: dataDir}.ImportHistory(ctx, history)
 	switch {
 	case err != nil:
 		return err

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"net/http"
 	"os"
 	"path"
 	"path/filepath"
@@ -349,7 +348,7 @@ func TestBackupsResumeAfterFailure(t *testing.T) {
 
 	// The backup timer has not run for two hours.
 	record := adminapi.BackupRecord{State: last.State, Latest: api.Backup{Time: time.Now().Add(-2 * time.Hour).UnixMilli()}}
-	s.must(admin.Call(t.Context(), "node1", s.file(0, "data"), http.MethodPost, "/backup", record, &struct{}{}))
+	s.must(admin.Client{Node: "node1", DataDir: s.file(0, "data")}.RecordBackup(t.Context(), record))
 	s.stop()
 	s.start()
 	awaitOutput(t, s.on(0, "status"), "WARNING", "is 2 h old")
@@ -359,13 +358,13 @@ func TestBackupsResumeAfterFailure(t *testing.T) {
 	// Blocks are saved, but no export has completed for two days.
 	record.Latest.Time = time.Now().UnixMilli()
 	record.StateTime = time.Now().Add(-48 * time.Hour).UnixMilli()
-	s.must(admin.Call(t.Context(), "node1", s.file(0, "data"), http.MethodPost, "/backup", record, &struct{}{}))
+	s.must(admin.Client{Node: "node1", DataDir: s.file(0, "data")}.RecordBackup(t.Context(), record))
 	awaitOutput(t, s.on(0, "status"), "WARNING", "the latest saved state is")
 
 	// The store does not allow files to be deleted.
 	record.StateTime = time.Now().Add(-2 * time.Hour).UnixMilli()
 	record.Warning = "old states cannot be deleted: access denied"
-	s.must(admin.Call(t.Context(), "node1", s.file(0, "data"), http.MethodPost, "/backup", record, &struct{}{}))
+	s.must(admin.Client{Node: "node1", DataDir: s.file(0, "data")}.RecordBackup(t.Context(), record))
 	awaitOutput(t, s.on(0, "status"), "WARNING", record.Warning, "versioning")
 
 	// The machine has lost its data directory. Bootstrapping must be refused, because the chain already has a backup.

@@ -67,7 +67,7 @@ func newKeyRotateCmd(p *cmdutil.Program) *cobra.Command {
 // request.
 func (f *rotateFlags) prepareRequest(ctx context.Context) (req adminapi.RotationRequest, err error) {
 	if f.grant == "" {
-		return f.admin.PrepareRotation(ctx, f.request != "")
+		return f.admin.Client().PrepareRotation(ctx, f.request != "")
 	}
 	err = cmdutil.ReadJSONFile(f.grant, &req)
 	return req, err

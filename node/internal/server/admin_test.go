@@ -45,7 +45,7 @@ func callAdmin(t *testing.T, dir, method, path, body string) response {
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := admin.NewClient(dir).Do(req)
+	resp, err := admin.NewHTTPClient(dir).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -110,7 +110,7 @@ func profileUnderLoad(ctx context.Context, n *localnet.Node, above uint64, d tim
 	}); err != nil {
 		return nil, err
 	}
-	client := admin.NewClient(n.Data)
+	client := admin.NewHTTPClient(n.Data)
 	defer client.CloseIdleConnections()
 	url := fmt.Sprint("http://admin/debug/pprof/profile?seconds=", int(d.Seconds()))
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)

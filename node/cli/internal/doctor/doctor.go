@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"math"
 	"net"
-	"net/http"
 	"os"
 	"slices"
 	"time"
@@ -108,8 +107,8 @@ func (d *Diagnosis) checkLocalDisk(c *config.Config) {
 // specify a different proxy or CA than this process's environment.
 func (d *Diagnosis) checkUpstream(ctx context.Context, n *operator.Node) {
 	const subject = "upstream"
-	var c api.Cluster
-	if err := n.Call(ctx, http.MethodGet, "/v1/cluster", nil, &c); err != nil {
+	c, err := n.Client().Cluster(ctx)
+	if err != nil {
 		d.addFinding(api.LevelWarning, subject, "not tested: %s", admin.OneLine(err))
 		return
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -32,7 +31,7 @@ type AddResult struct {
 // invited node whose files are still in its output directory. Any other invited node gets a new key. If AddMembers
 // fails, it removes the files that it wrote.
 func (n *Node) AddMembers(ctx context.Context, nodes []provision.NodeSpec) ([]AddResult, error) {
-	if err := n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status)); err != nil {
+	if _, err := n.Client().Status(ctx); err != nil {
 		return nil, err
 	}
 	// Wait for a leader. Right after a recovery, for example, there may not be one yet.
@@ -45,8 +44,8 @@ func (n *Node) AddMembers(ctx context.Context, nodes []provision.NodeSpec) ([]Ad
 	if err != nil {
 		return nil, err
 	}
-	var status api.Status
-	if err := n.Call(ctx, http.MethodGet, "/status", nil, &status); err != nil {
+	status, err := n.Client().Status(ctx)
+	if err != nil {
 		return nil, err
 	}
 	results := make([]AddResult, len(nodes))
@@ -116,7 +115,8 @@ func (n *Node) WriteFiles(nodes []provision.NodeSpec) ([]provision.JoinResult, e
 // admit sends the membership request op, which registers a node's key and address with the cluster.
 func (n *Node) admit(ctx context.Context, x provision.JoinResult, op string, force bool) error {
 	req := adminapi.MemberRequest{Op: op, ID: x.ID, Key: x.PublicKey, Addr: x.Addr, Force: force}
-	return n.Call(ctx, http.MethodPost, "/members", req, new(adminapi.Members))
+	_, err := n.Client().ChangeMembers(ctx, req)
+	return err
 }
 
 // discardFiles removes newly written files after a failed membership change, so that the operator can repeat the same

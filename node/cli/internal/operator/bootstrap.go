@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -76,7 +75,7 @@ func (n *Node) awaitCluster(ctx context.Context, permitted bool) bool {
 		return true
 	}
 	limit := min(bootstrapWait, n.Timeout)
-	if n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status)) != nil {
+	if _, err := n.Client().Status(ctx); err != nil {
 		if permitted {
 			return false // the cluster cannot form without its proposer
 		}
@@ -115,7 +114,7 @@ func (n *Node) clusterExists(ctx context.Context, cfg *processor.Config) bool {
 func (n *Node) permitBootstrap(ctx context.Context, cfg *processor.Config) error {
 	proposer := cfg.InitialMembers()[0]
 	for end := time.Now().Add(min(bootstrapWait, n.Timeout)); ; {
-		err := n.Call(ctx, http.MethodPost, "/bootstrap", nil, &struct{}{})
+		err := n.Client().Bootstrap(ctx)
 		stopped := errors.Is(err, admin.ErrNoNode)
 		if stopped && proposer == cfg.ID {
 			if view, err := n.ClusterStatus(ctx); err == nil && health.BootstrapBlocker(view) != "" {

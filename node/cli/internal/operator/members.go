@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -31,8 +30,8 @@ type MemberChange struct {
 // become a responsive voter.
 func (n *Node) ChangeMembers(ctx context.Context, req adminapi.MemberRequest, awaitVoter time.Duration,
 ) (MemberChange, error) {
-	var local api.Status
-	if err := n.Call(ctx, http.MethodGet, "/status", nil, &local); err != nil {
+	local, err := n.Client().Status(ctx)
+	if err != nil {
 		return MemberChange{}, err
 	}
 	if err := checkReachable(req, local.Members); err != nil {
@@ -44,8 +43,7 @@ func (n *Node) ChangeMembers(ctx context.Context, req adminapi.MemberRequest, aw
 			return MemberChange{}, err
 		}
 	}
-	var members adminapi.Members
-	err := n.Call(ctx, http.MethodPost, "/members", req, &members)
+	members, err := n.Client().ChangeMembers(ctx, req)
 	removesSelf := req.Op == adminapi.MemberRemove && req.ID == local.ID && local.Leader != ""
 	if removesSelf && (err == nil || !admin.IsRejected(err) && n.awaitLockout(ctx)) {
 		return MemberChange{RemovedSelf: true}, nil
@@ -95,8 +93,7 @@ func (n *Node) awaitLockout(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, lockoutTime)
 	defer cancel()
 	for range wait.Ticks(ctx, pollInterval, nil) {
-		var local api.Status
-		_ = n.Call(ctx, http.MethodGet, "/status", nil, &local) // on error, retry at the next tick
+		local, _ := n.Client().Status(ctx) // on error, retry at the next tick
 		if _, removed := health.FindProblem(local.Problems, api.ReasonRemoved); removed {
 			return true
 		}
@@ -107,8 +104,7 @@ func (n *Node) awaitLockout(ctx context.Context) bool {
 // awaitVoter polls the membership for up to limit, until member id is a voter and is responding.
 func (n *Node) awaitVoter(ctx context.Context, id string, limit time.Duration) (adminapi.Members, error) {
 	for end := time.Now().Add(limit); ; {
-		var members adminapi.Members
-		switch err := n.Call(ctx, http.MethodGet, "/members", nil, &members); {
+		switch members, err := n.Client().Members(ctx); {
 		case err != nil, IsVoter(members, id) && !IsUnresponsive(members, id):
 			return members, err
 		case !time.Now().Before(end):

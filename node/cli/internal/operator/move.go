@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 
 	"github.com/baton-ha/baton/config/provision"
 	"github.com/baton-ha/baton/node/api"
@@ -28,7 +27,7 @@ func (n *Node) Move(ctx context.Context, host string, force bool) (move *provisi
 				move.ID, err)
 		}
 	}
-	err = n.Call(ctx, http.MethodGet, "/status", nil, new(api.Status))
+	_, err = n.Client().Status(ctx)
 	if err == nil {
 		err = n.announceMove(ctx, move, force)
 	}

@@ -7,10 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"net/url"
 	"os"
-	"strconv"
 	"strings"
 	"time"
 
@@ -44,15 +41,18 @@ type Node struct {
 	Timeout time.Duration
 }
 
-// Call sends one request to the node's admin socket, see [admin.Call].
-func (n *Node) Call(ctx context.Context, method, path string, in, out any) error {
+// Client returns a client for the node's admin socket. If the config cannot be loaded, its requests return that error.
+func (n *Node) Client() admin.Client {
 	cfg, err := n.Binary.Load(n.ConfigFile)
 	if err != nil {
-		return err
+		return admin.Client{Err: err}
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.Timeout)
-	defer cancel()
-	return admin.Call(ctx, cfg.ID, cfg.Paths().DataDir, method, path, in, out)
+	return n.ClientFor(cfg)
+}
+
+// ClientFor is like [Node.Client], for a config that is already loaded.
+func (n *Node) ClientFor(cfg *config.Config) admin.Client {
+	return admin.Client{Node: cfg.ID, DataDir: cfg.Paths().DataDir, Timeout: n.Timeout}
 }
 
 // Response is one node's decoded response to [Inspect]. Value is nil if Error is set.
@@ -64,8 +64,7 @@ type Response[T any] struct {
 // Inspect queries all members about a topic, through the local node n. If n is not running, Inspect connects to the
 // peers directly, using n's node key.
 func Inspect[T any](ctx context.Context, n *Node, topic adminapi.Topic) ([]Response[T], error) {
-	var all []adminapi.Inspection
-	err := n.Call(ctx, http.MethodGet, "/inspect/"+string(topic), nil, &all)
+	all, err := n.Client().Inspect(ctx, topic)
 	if errors.Is(err, admin.ErrNoNode) {
 		var files *config.Node
 		if files, err = n.Binary.Open(n.ConfigFile); err == nil {
@@ -166,15 +165,7 @@ const maxProfileBytes = 1 << 30
 // WriteProfile saves a pprof profile of the running node to out, which must not exist. seconds is the duration of a
 // CPU profile or trace, and must be shorter than n.Timeout.
 func (n *Node) WriteProfile(ctx context.Context, name string, seconds int, out string) error {
-	cfg, err := n.Binary.Load(n.ConfigFile)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, n.Timeout)
-	defer cancel()
-	path := "/debug/pprof/" + url.PathEscape(name) + "?seconds=" + strconv.Itoa(seconds)
-	dataDir := cfg.Paths().DataDir
-	return admin.CallRaw(ctx, cfg.ID, dataDir, http.MethodGet, path, http.NoBody, func(response io.Reader) error {
+	return n.Client().Profile(ctx, name, seconds, func(response io.Reader) error {
 		f, err := os.OpenFile(out, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 		if err != nil {
 			return err

@@ -3,7 +3,6 @@ package operator
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"github.com/baton-ha/baton/config/provision"
@@ -39,8 +38,8 @@ type ReplaceResult struct {
 func (n *Node) ReplaceMember(
 	ctx context.Context, next provision.NodeSpec, opts ReplaceOptions,
 ) (*ReplaceResult, error) {
-	var local api.Status
-	if err := n.Call(ctx, http.MethodGet, "/status", nil, &local); err != nil {
+	local, err := n.Client().Status(ctx)
+	if err != nil {
 		return nil, err
 	}
 	if local.ID == next.ID {
@@ -132,8 +131,7 @@ func (n *Node) replaceCriticalVoterKey(ctx context.Context, x provision.JoinResu
 	if admin.IsRejected(err) {
 		return discardFiles([]provision.JoinResult{x}, err)
 	}
-	var local api.Status
-	_ = n.Call(ctx, http.MethodGet, "/status", nil, &local) // if this fails too, the outcome stays unknown
+	local, _ := n.Client().Status(ctx) // if this fails too, the outcome stays unknown
 	if slices.ContainsFunc(local.Members, func(m api.Member) bool { return m.PublicKey == x.PublicKey }) {
 		return nil
 	}
@@ -146,5 +144,6 @@ func (n *Node) transferLeadershipFrom(ctx context.Context, c *api.Cluster, id st
 	if c.Leader != id {
 		return nil
 	}
-	return n.Call(ctx, http.MethodPost, "/leader/transfer", adminapi.TransferRequest{}, new(api.Leader))
+	_, err := n.Client().TransferLeadership(ctx, "")
+	return err
 }

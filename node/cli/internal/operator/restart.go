@@ -98,7 +98,7 @@ func (n *Node) checkAgainstChain(ctx context.Context, files *config.Node) error 
 		return errors.New(files.Config.Paths().Genesis + " does not describe block 0 of the running node")
 	}
 	c, err := client.New([]string{"http://admin"},
-		client.Options{HTTP: admin.NewClient(cfg.DataDir), Signers: files.Genesis.Signers()})
+		client.Options{HTTP: admin.NewHTTPClient(cfg.DataDir), Signers: files.Genesis.Signers()})
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/ed25519"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -15,14 +14,6 @@ import (
 	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
-
-// PrepareRotation generates a new processor key on the running node, and returns a request to switch to it. The
-// request is signed by the current processor key, unless forRoot is true, in which case the root keys must sign it
-// with [SignGrant].
-func (n *Node) PrepareRotation(ctx context.Context, forRoot bool) (req adminapi.RotationRequest, err error) {
-	err = n.Call(ctx, http.MethodPost, "/keys/prepare", adminapi.PrepareRequest{Root: forRoot}, &req)
-	return req, err
-}
 
 // CheckSerial rejects a request whose serial, which is its creation time, is more than a day in the future. Once
 // granted, such a request would outrank legitimate requests made before that time. Call CheckSerial before signing
@@ -58,8 +49,8 @@ func AddSignature(req *adminapi.RotationRequest, signature []byte) error {
 // RotateProcessor switches the chain to the processor key in a signed request. It returns all processor keys of the
 // chain, ending with the new key.
 func (n *Node) RotateProcessor(ctx context.Context, req adminapi.RotationRequest) (api.Keys, error) {
-	var keys api.Keys
-	if err := n.Call(ctx, http.MethodPost, "/keys/rotate", req, &keys); err != nil {
+	keys, err := n.Client().RotateProcessor(ctx, req)
+	if err != nil {
 		return keys, err
 	}
 	if key := req.Grant.PublicKey; len(keys.Keys) == 0 || keys.Keys[len(keys.Keys)-1].PublicKey != key {

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -57,7 +56,7 @@ func (n *Node) SyncScheduled(ctx context.Context) (*SyncResult, error) {
 	cfg, stored, err := n.loadMember()
 	var status api.Status
 	if err == nil {
-		err = n.Call(ctx, http.MethodGet, "/status", nil, &status)
+		status, err = n.Client().Status(ctx)
 	}
 	if errors.Is(err, errReplica) || errors.Is(err, errNotJoined) || errors.Is(err, admin.ErrNoNode) {
 		return res, nil
@@ -97,7 +96,7 @@ func (n *Node) loadMember() (cfg *config.Config, stored membership.StoredPeers, 
 func (n *Node) SyncAfterChange(ctx context.Context) *SyncResult {
 	wanted, cancel := context.WithTimeout(ctx, convergeTimeout)
 	defer cancel()
-	if errors.Is(n.Call(wanted, http.MethodGet, "/status", nil, new(api.Status)), admin.ErrNoNode) {
+	if _, err := n.Client().Status(wanted); errors.Is(err, admin.ErrNoNode) {
 		return &SyncResult{}
 	}
 	if view, err := n.ClusterStatus(wanted); err == nil {

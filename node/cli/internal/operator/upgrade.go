@@ -3,7 +3,6 @@ package operator
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -12,14 +11,8 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// Upgrade calls the admin socket's /upgrade endpoint, either with GET and no body, or with POST and an
-// [adminapi.UpgradeRequest]. It returns the chain's version history and the pending proposal.
-func (n *Node) Upgrade(ctx context.Context, method string, in any) (u api.Upgrade, err error) {
-	return u, n.Call(ctx, method, "/upgrade", in, &u)
-}
-
-// AwaitVersion waits up to limit for the chain to produce its first block with version. now is the latest result of
-// [Node.Upgrade]. AwaitVersion fails if the proposal is canceled or replaced.
+// AwaitVersion waits up to limit for the chain to produce its first block with version. now is the latest known
+// upgrade status. AwaitVersion fails if the proposal is canceled or replaced.
 func (n *Node) AwaitVersion(ctx context.Context, now api.Upgrade, version string,
 	limit time.Duration,
 ) (api.Upgrade, error) {
@@ -39,7 +32,7 @@ func (n *Node) AwaitVersion(ctx context.Context, now api.Upgrade, version string
 			return now, ctx.Err()
 		}
 		progress.Reportf(ctx, "waiting for the switch to %s: %s", version, describeUpgradeBlockers(now.Proposal))
-		next, err := n.Upgrade(ctx, http.MethodGet, nil)
+		next, err := n.Client().UpgradeStatus(ctx)
 		if err != nil {
 			return now, err
 		}

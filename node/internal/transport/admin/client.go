@@ -7,14 +7,19 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/node/api"
 )
+
+// baseURL precedes every path. Its host is a placeholder.
+const baseURL = "http://admin"
 
 // maxErrorBytes limits how much of an error response's body Export reads.
 const maxErrorBytes = 8 << 10
@@ -24,7 +29,7 @@ const maxErrorBytes = 8 << 10
 // caller must verify and close the archive. The error wraps [ErrNoNode] if the node is not running, and an
 // [*api.Error] if the node refuses the request.
 func Export(ctx context.Context, dataDir string, from, to uint64, state bool) (io.ReadCloser, error) {
-	target := fmt.Sprintf("http://admin/export?from=%d&to=%d", from, to)
+	target := fmt.Sprintf("%s?from=%d&to=%d", baseURL+PathExport, from, to)
 	if state {
 		target += "&state=1"
 	}
@@ -32,7 +37,7 @@ func Export(ctx context.Context, dataDir string, from, to uint64, state bool) (i
 	if err != nil {
 		return nil, err
 	}
-	resp, err := NewClient(dataDir).Do(req)
+	resp, err := NewHTTPClient(dataDir).Do(req)
 	if err != nil {
 		return nil, fmt.Errorf("export: %w", stripURL(err))
 	}
@@ -52,10 +57,10 @@ func Export(ctx context.Context, dataDir string, from, to uint64, state bool) (i
 		&api.Error{Status: resp.StatusCode, Code: errBody.Error.Code, Message: errBody.Error.Message})
 }
 
-// NewClient returns an HTTP client that sends every request to the admin socket in dataDir. The host in the URL is
+// NewHTTPClient returns an HTTP client that sends every request to the admin socket in dataDir. The host in the URL is
 // ignored, so a typical URL is http://admin/status. The body of an error response is an [api.ErrorBody]. A request
 // fails with [ErrFrozen] if the node stops responding.
-func NewClient(dataDir string) *http.Client {
+func NewHTTPClient(dataDir string) *http.Client {
 	return &http.Client{Transport: watchdog{&http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return Dial(ctx, dataDir)
@@ -76,44 +81,72 @@ func stripURL(err error) error {
 // maxResponseBytes limits the size of a JSON response from the admin socket.
 const maxResponseBytes = 64 << 20
 
-// Call sends in, encoded as JSON, to the admin socket in dataDir, and decodes the response into out. If in is nil, the
-// request has no body. id identifies the node in error messages. Call returns [ErrNoNode] if the node is not running,
-// and a [*ResponseError] if the node refuses the request.
-func Call(ctx context.Context, id, dataDir, method, path string, in, out any) error {
+// Client sends requests to the admin socket of one node, with a method for each operation. Every method returns
+// [ErrNoNode] if the node is not running, and a [*ResponseError] if the node refuses the request.
+type Client struct {
+	// Node identifies the node in error messages.
+	Node    string
+	DataDir string
+	// Timeout bounds each request, except for exports and imports.
+	Timeout time.Duration
+	// Err is the reason why the node's data directory is unknown. If it is set, every method returns it.
+	Err error
+}
+
+func get[T any](ctx context.Context, c Client, path string) (T, error) {
+	return call[T](ctx, c, http.MethodGet, path, nil)
+}
+
+func post[T any](ctx context.Context, c Client, path string, in any) (T, error) {
+	return call[T](ctx, c, http.MethodPost, path, in)
+}
+
+// call sends in, encoded as JSON, and decodes the response. If in is nil, the request has no body.
+func call[T any](ctx context.Context, c Client, method, path string, in any) (out T, err error) {
 	var body bytes.Buffer
 	if in != nil {
 		if err := json.NewEncoder(&body).Encode(in); err != nil {
-			return err
+			return out, err
 		}
 	}
-	return CallRaw(ctx, id, dataDir, method, path, &body, func(resp io.Reader) error {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	err = c.stream(ctx, method, path, &body, func(resp io.Reader) error {
 		data, err := io.ReadAll(io.LimitReader(resp, maxResponseBytes))
 		if err == nil {
-			err = json.Unmarshal(data, out)
+			err = json.Unmarshal(data, &out)
 		}
 		if err != nil {
-			return fmt.Errorf("%s: read response: %w", id, err)
+			return fmt.Errorf("%s: read response: %w", c.Node, err)
 		}
 		return nil
 	})
+	return out, err
 }
 
-// CallRaw is like [Call], but for request and response bodies that are not JSON. If the request succeeds, CallRaw
-// passes the response body to read.
-func CallRaw(ctx context.Context, id, dataDir, method, path string, body io.Reader,
-	read func(resp io.Reader) error,
-) error {
-	req, err := http.NewRequestWithContext(ctx, method, "http://admin"+path, body)
+func (c Client) download(ctx context.Context, path string, w io.Writer) error {
+	return c.stream(ctx, http.MethodGet, path, nil, func(r io.Reader) error {
+		_, err := io.Copy(w, r)
+		return err
+	})
+}
+
+// stream sends a request without a time limit. If the request succeeds, stream passes the response body to read.
+func (c Client) stream(ctx context.Context, method, path string, body io.Reader, read func(io.Reader) error) error {
+	if c.Err != nil {
+		return c.Err
+	}
+	req, err := http.NewRequestWithContext(ctx, method, baseURL+path, body)
 	if err != nil {
 		return err
 	}
-	resp, err := NewClient(dataDir).Do(req)
+	resp, err := NewHTTPClient(c.DataDir).Do(req)
 	if err != nil {
-		return fmt.Errorf("%s: %w", id, stripURL(err))
+		return fmt.Errorf("%s: %w", c.Node, stripURL(err))
 	}
 	defer resp.Body.Close() //nolint:errcheck // only read from
 	if resp.StatusCode != http.StatusOK {
-		return decodeError(id, resp)
+		return decodeError(c.Node, resp)
 	}
 	return read(resp.Body)
 }
@@ -152,10 +185,9 @@ func IsRejected(err error) bool {
 	return ok && refused.Code == api.CodeRejected
 }
 
-// Status requests the status of the node that is running on dataDir.
-func Status(ctx context.Context, dataDir string) (s api.Status, err error) {
-	err = Call(ctx, "the running node", dataDir, http.MethodGet, "/status", nil, &s)
-	return s, err
+// Status requests the status of the node that is running on dataDir. Only ctx limits how long it waits.
+func Status(ctx context.Context, dataDir string) (api.Status, error) {
+	return Client{Node: "the running node", DataDir: dataDir, Timeout: math.MaxInt64}.Status(ctx)
 }
 
 // CheckStopped returns blockstore.ErrInUse if a node is serving the admin socket in dataDir. This detects a running

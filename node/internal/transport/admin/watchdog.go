@@ -52,7 +52,7 @@ func (w watchdog) RoundTrip(req *http.Request) (*http.Response, error) {
 func (w watchdog) isFrozen(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeoutCause(ctx, probeTimeout, ErrFrozen)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://admin/status", http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, baseURL+PathStatus, http.NoBody)
 	if err != nil {
 		return false
 	}
