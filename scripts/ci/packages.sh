@@ -16,7 +16,7 @@ cd "$(dirname "$0")/../.."
 # Go starts the tests in the order of its arguments, so these packages come first: their tests mostly wait, and would
 # otherwise leave the CPU idle at the end.
 slowest=(
-	./raftify/driver ./node/cli/rootcmd ./node/test/e2e/doctest ./raftify/example
+	./raftify/driver ./node/test/cli ./node/test/e2e/doctest ./raftify/example
 	./node/test/e2e ./node/test/e2e/monitoring
 )
 # These packages are slow to build, and are left to .ci/run: the full-node simulator, the election search, the examples

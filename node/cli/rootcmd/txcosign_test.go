@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/node/api"
+	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/cli/clitest"
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 )
 
@@ -29,7 +31,9 @@ messages[1].note         "\x1b[2J\u202e"
 `
 	const asked = shown + `Sign 1 x "set_threshold", 1 x "transfer" for the account "ab"? [yes/no] `
 	const hint = "use `tx cosign` to add a signature, with --api to send it\n"
-	key, _ := newKeyFile(t)
+	p := New("baton", nil, chain.Ledger())
+	key := filepath.Join(t.TempDir(), "me.json")
+	clitest.MustSucceed(t, p, "key", "new", "--out", key)
 	for _, c := range []struct {
 		flag, response, stderr string
 		signs                  bool
@@ -46,7 +50,7 @@ messages[1].note         "\x1b[2J\u202e"
 		}
 		before, errBefore := os.ReadFile(file)
 		var stdout, stderr strings.Builder
-		root := newRootCmd(batonProgram().Program)
+		root := newRootCmd(p.Program)
 		root.SetArgs([]string{"tx", "cosign", file, "--key", key, c.flag})
 		root.SetIn(strings.NewReader(c.response))
 		root.SetOut(&stdout)

@@ -6,7 +6,7 @@ import (
 )
 
 // ExternalIP substitutes another address only for this machine's own name, and leaves all other hosts alone. The
-// substitution itself is tested in node/cli/rootcmd, using network namespaces.
+// substitution itself is tested in node/test/cli, using network namespaces.
 func TestOtherHostsStay(t *testing.T) {
 	for _, host := range []string{"", "127.0.0.1", "::1", "0.0.0.0", "localhost", "localhost.localdomain"} {
 		h := Hosts{Self: net.JoinHostPort(host, "7000"), Others: []string{"10.0.0.2:7000"}}

@@ -11,7 +11,7 @@ long() { gotest -timeout 40m -count=1 "$@"; }
 
 # The tests of the commands take longer than all others together, mostly waiting. They set environment variables, so
 # they cannot run in parallel within one process. Two processes therefore share them, beside the other packages.
-commands=./node/cli/rootcmd
+commands=./node/test/cli
 others=$(scripts/ci/packages.sh long | grep -vxF $commands)
 tests=$("$GO" run ./scripts/ci/longtests $others)
 halves=$("$GO" run ./scripts/ci/longtests -shards 2 $commands)

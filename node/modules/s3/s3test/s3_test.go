@@ -18,7 +18,7 @@ import (
 // nodes and the CLI commands.
 func TestBackupsInABucket(t *testing.T) {
 	s := startServer(t)
-	cmd := exec.CommandContext(t.Context(), "go", "-C", "../../../..", "test", "-count=1", "-v", "./node/cli/rootcmd",
+	cmd := exec.CommandContext(t.Context(), "go", "-C", "../../../..", "test", "-count=1", "-v", "./node/test/cli",
 		"-run", "^Test(Backup|Restore(Runs|Of|Refuses|AfterChanges))")
 	cmd.Env = append(s.env(), "BATON_TEST_BUCKET=s3://"+bucket)
 	out, err := cmd.CombinedOutput()

@@ -1,0 +1,3 @@
+// Package cli contains the system tests of the commands. They run whole commands, most of them against real nodes. The
+// tests include every module except the bridge, which tests its own commands.
+package cli
