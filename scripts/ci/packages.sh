@@ -23,7 +23,7 @@ slowest=(
 # and most tools.
 ci_only=(
 	./node/test/sim ./node/test/e2e/year/... ./raftify/internal/explore ./cmd/example/...
-	./node/test/e2e ./node/test/e2e/monitoring ./node/modules/bridge/wallettest
+	./node/test/e2e ./node/test/e2e/monitoring ./node/test/bridge/wallettest
 	./scripts/ci ./node/test/compat ./scripts/ci/doclinks ./scripts/ci/longtests ./scripts/systemd
 )
 # The race detector has nothing to find in these packages, whose code is single-threaded. `make test` covers them.

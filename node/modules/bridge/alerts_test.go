@@ -12,7 +12,7 @@ import (
 func TestAlertsUseExportedMetrics(t *testing.T) {
 	rules, err := os.ReadFile("../../../scripts/monitoring/bridge-alerts.yml")
 	noError(t, err)
-	files, err := filepath.Glob("internal/roles/*.go")
+	files, err := filepath.Glob("roles/*.go")
 	noError(t, err)
 	var code strings.Builder
 	for _, file := range files {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/roles"
+	"github.com/baton-ha/baton/node/modules/bridge/roles"
 )
 
 func newBridgeAuditCmd(p *cmdutil.Program) *cobra.Command {

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/node/cli/clitest"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/devchain"
+	"github.com/baton-ha/baton/node/test/bridge/devchain"
 )
 
 // A deployment that ends without a receipt keeps its keys and names its transaction, and a later run uses that contract.

@@ -16,8 +16,8 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cli/clitest"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/devchain"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/node/test/bridge/devchain"
 )
 
 // deployedBridge is a deployed bridge contract, together with the files of a chain whose nodes are not running.

@@ -10,8 +10,8 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/recovery"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/roles"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
+	"github.com/baton-ha/baton/node/modules/bridge/roles"
 )
 
 // lostWithdrawalsGuide is the procedure for a chain that may have lost a withdrawal which the approvers have signed.

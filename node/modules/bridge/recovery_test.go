@@ -16,8 +16,8 @@ import (
 	"github.com/baton-ha/baton/node/chain/ethsig"
 	"github.com/baton-ha/baton/node/cli/clitest"
 	"github.com/baton-ha/baton/node/localnet"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/devchain"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/roles"
+	"github.com/baton-ha/baton/node/modules/bridge/roles"
+	"github.com/baton-ha/baton/node/test/bridge/devchain"
 )
 
 func copyDir(t *testing.T, dir string) string {

@@ -20,8 +20,8 @@ import (
 	"github.com/baton-ha/baton/node/cli/clitest"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/localnet"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/bridgecluster"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/devchain"
+	"github.com/baton-ha/baton/node/test/bridge/bridgecluster"
+	"github.com/baton-ha/baton/node/test/bridge/devchain"
 )
 
 func noError(t *testing.T, err error) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/baton-ha/baton/node/cli/cmdutil"
 	"github.com/baton-ha/baton/node/cli/terminal/output"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/evm"
-	"github.com/baton-ha/baton/node/modules/bridge/internal/evm/contract"
+	"github.com/baton-ha/baton/node/modules/bridge/evm"
+	"github.com/baton-ha/baton/node/modules/bridge/evm/contract"
 	"github.com/baton-ha/baton/node/modules/bridge/ledger"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
 )

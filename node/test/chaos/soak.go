@@ -21,10 +21,10 @@ import (
 	"github.com/baton-ha/baton/node/localnet"
 	"github.com/baton-ha/baton/node/localnet/checker"
 	"github.com/baton-ha/baton/node/localnet/load"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
 	"github.com/baton-ha/baton/node/test/chaos/internal/cluster"
 	"github.com/baton-ha/baton/node/test/chaos/internal/nemesis"
 	"github.com/baton-ha/baton/node/test/chaos/internal/usage"
+	"github.com/baton-ha/baton/node/test/indextest"
 )
 
 const (

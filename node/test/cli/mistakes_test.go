@@ -29,7 +29,7 @@ import (
 	"github.com/baton-ha/baton/node/cli/rootcmd"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/localnet"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/test/indextest"
 )
 
 // oopsCluster is a cluster of three supervised processors that run the oops application, plus replicas that are not

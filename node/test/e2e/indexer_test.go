@@ -16,7 +16,7 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/localnet"
 	"github.com/baton-ha/baton/node/localnet/load"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/test/indextest"
 )
 
 // The active indexer, the database and the leader are killed in turn while payments are running. At the end, every row

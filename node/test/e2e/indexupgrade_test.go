@@ -18,7 +18,7 @@ import (
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/localnet"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/test/indextest"
 )
 
 // guideReceiver matches the webhook receiver in the indexer's guide.

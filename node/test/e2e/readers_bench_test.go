@@ -24,7 +24,7 @@ import (
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/localnet"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/test/indextest"
 )
 
 var (

@@ -209,7 +209,7 @@ func TestGuide(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			home := map[string]string{"baton.deb": deb}
 			if strings.HasPrefix(name, "bridge") {
-				home["evmnode"] = build(t, `CGO_ENABLED=0 go -C node/modules/bridge/evmtest build -o "$OUT" ./evmnode`)
+				home["evmnode"] = build(t, `CGO_ENABLED=0 go -C node/test/bridge/evmtest build -o "$OUT" ./evmnode`)
 			}
 			if name == "incidents" {
 				home["payer"] = "testdata/payer.sh"

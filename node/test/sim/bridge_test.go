@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/baton-ha/baton/node/modules/bridge/bridgesim"
+	"github.com/baton-ha/baton/node/test/bridge/bridgesim"
 )
 
 func init() {

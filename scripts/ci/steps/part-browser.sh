@@ -3,7 +3,7 @@
 . scripts/ci/lib.sh
 
 make build
-"$GO" build -o bin/ ./node/test/browser/testshop ./node/test/browser/notes ./node/modules/bridge/wallettest
+"$GO" build -o bin/ ./node/test/browser/testshop ./node/test/browser/notes ./node/test/bridge/wallettest
 "$GO" build -o bin/ ./cmd/example/payer ./node/test/browser/earlyshop ./node/test/browser/addindex
 node/test/browser/run.sh
 node/test/browser/run.sh clients

@@ -2,5 +2,5 @@
 # Tests the bridge and its contract on go-ethereum.
 . scripts/ci/lib.sh
 
-cd node/modules/bridge/evmtest
+cd node/test/bridge/evmtest
 gotest -count=1 ./...

@@ -18,7 +18,7 @@ const (
 	maxBridgeAssets = 32
 	// maxBridgeKeys is the maximum combined number of listeners and approvers. The contract stores all keys and tokens
 	// in a single transaction, which must fit within the EIP-7825 gas limit. TestLargestSets in
-	// node/modules/bridge/evmtest measures the cost.
+	// node/test/bridge/evmtest measures the cost.
 	maxBridgeKeys = 100
 	// maxPayGas is the maximum Config.PayGas. It leaves a payment transaction enough gas to verify the signatures.
 	maxPayGas = 10_000_000

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/api"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/test/indextest"
 )
 
 // A session that was opened on a read-only standby stays read-only. The index must recover once the database accepts

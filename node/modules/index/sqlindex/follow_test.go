@@ -29,8 +29,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
 	"github.com/baton-ha/baton/node/internal/processor"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
 	"github.com/baton-ha/baton/node/modules/index/internal/postgres"
+	"github.com/baton-ha/baton/node/test/indextest"
 )
 
 const writerQuery = `SELECT writer FROM cursors WHERE name = 'blocks'`

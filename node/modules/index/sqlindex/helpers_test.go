@@ -25,8 +25,8 @@ import (
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/replica"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
 	"github.com/baton-ha/baton/node/modules/index/internal/postgres"
+	"github.com/baton-ha/baton/node/test/indextest"
 )
 
 // waitTimeout is the timeout for every wait. It allows for a slow machine with the race detector enabled.

@@ -20,7 +20,7 @@ import (
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/processor"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/test/indextest"
 )
 
 // historyGate is a proxy for the processor's sync listener that withholds old blocks.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/baton-ha/baton/node/localnet"
-	"github.com/baton-ha/baton/node/modules/index/indextest"
+	"github.com/baton-ha/baton/node/test/indextest"
 )
 
 // command is a command from a console block, with its expected output. In the output, … matches any text.
