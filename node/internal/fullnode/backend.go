@@ -93,7 +93,7 @@ func (b *Backend) AddMetrics(c prometheus.Collector) error { return b.node.Metri
 // Service is a module that runs alongside the chain, such as the SQL index or a bridge role.
 //
 // If a service also implements [health.Source], its problems are included in the node's health. If it implements
-// [server.Index] or [server.Bridges], it serves the corresponding API routes.
+// [server.Index] or [RouteProvider], it serves the corresponding API routes.
 type Service interface {
 	prometheus.Collector
 	// Run runs the service until ctx is canceled. The node calls it once, before the API starts listening.
@@ -101,6 +101,9 @@ type Service interface {
 	// Close is called when the node closes, even if Run was never called.
 	Close() error
 }
+
+// RouteProvider is implemented by a Service that adds endpoints to the API.
+type RouteProvider interface{ Routes() []server.ReadRoute }
 
 // Watcher is implemented by a Service that may monitor something outside the chain. A replica with an active Watcher
 // keeps running after it has rejected a block. Otherwise, compromised processors could disable the monitoring with a
@@ -122,8 +125,8 @@ func (b *Backend) AddService(s Service) error {
 	if index, ok := s.(server.Index); ok {
 		b.node.server.SetIndex(index)
 	}
-	if bridges, ok := s.(server.Bridges); ok {
-		b.node.server.SetBridges(bridges)
+	if provider, ok := s.(RouteProvider); ok {
+		b.node.server.AddRoutes(provider.Routes())
 	}
 	return b.AddMetrics(s)
 }

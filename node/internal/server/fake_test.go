@@ -27,6 +27,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
+	"github.com/baton-ha/baton/node/modules/bridge/roles"
 )
 
 var (
@@ -402,7 +403,7 @@ func start(t *testing.T, b *backend, change func(*server.Config)) (*server.Serve
 		t.Fatal(err)
 	}
 	if b.bridges.Bridges != nil {
-		s.SetBridges(b)
+		s.AddRoutes(roles.Routes(b))
 	}
 	if err := s.Start(t.Context()); err != nil {
 		t.Fatal(err)

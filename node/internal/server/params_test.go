@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"github.com/baton-ha/baton/node/api"
 )
 
 func TestUnknownAndRepeatedParametersAreRefused(t *testing.T) {
@@ -40,6 +42,7 @@ func TestEmptyParametersAreRefused(t *testing.T) {
 	b.query = func(_ context.Context, _ string, args url.Values, _ bool) ([]byte, error) {
 		return json.Marshal(args)
 	}
+	b.bridges.Bridges = []api.Bridge{}
 	base := serve(t, b, nil)
 	for path, name := range map[string]string{
 		"/v1/blocks?limit=":                "limit",

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"flag"
@@ -11,6 +11,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/baton-ha/baton/node/internal/server"
+	"github.com/baton-ha/baton/node/modules/bridge/roles"
 )
 
 var update = flag.Bool("update", false, "regenerate reference/http.md")
@@ -68,12 +71,11 @@ A rejected transaction enters no block. To log rejections, set 'log.level' to 'd
 // The reference page documents every route and error code. With -update, the test regenerates the page.
 func TestReference(t *testing.T) {
 	var endpoints, mapParams strings.Builder
-	s := &Server{}
-	for _, r := range append(s.routes(nil), s.indexRoutes()...) {
-		fmt.Fprintf(&endpoints, "| `%s %s` | %s |\n", r.method, r.path, markCode(r.summary))
+	for _, r := range server.Endpoints(roles.Routes(nil)) {
+		fmt.Fprintf(&endpoints, "| `%s` | %s |\n", r[0], markCode(r[1]))
 	}
-	for _, p := range mapPageParams {
-		fmt.Fprintf(&mapParams, "| `%s` | %s |\n", p.name, markCode(p.doc))
+	for _, p := range server.MapPageParams() {
+		fmt.Fprintf(&mapParams, "| `%s` | %s |\n", p[0], markCode(p[1]))
 	}
 	want := fmt.Sprintf(strings.ReplaceAll(referenceLayout, "'", "`"), referenceCommand,
 		endpoints.String(), mapParams.String(), errorCodeRows(t), appCodeRows(t))

@@ -48,7 +48,14 @@ type router struct {
 // newRouter returns a router for the given routes. GET routes also serve HEAD, and the health check routes also serve
 // OPTIONS.
 func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, routes []route) *router {
-	rt := &router{log: log, routes: routes, mux: http.NewServeMux(), metrics: m, writeTimeout: writeTimeout}
+	rt := &router{log: log, metrics: m, writeTimeout: writeTimeout}
+	rt.setRoutes(routes)
+	return rt
+}
+
+// setRoutes replaces all routes. It must not be called while the router serves requests.
+func (rt *router) setRoutes(routes []route) {
+	rt.routes, rt.mux = routes, http.NewServeMux()
 	byPath := make(map[string]map[string]route)
 	for _, r := range routes {
 		if byPath[r.path] == nil {
@@ -109,7 +116,6 @@ func newRouter(log zerolog.Logger, m *metrics, writeTimeout time.Duration, route
 			return apierror.NotFound("unknown path " + quote(r.URL.Path))
 		})
 	})
-	return rt
 }
 
 // ServeHTTP implements [http.Handler].

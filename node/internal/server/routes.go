@@ -35,8 +35,10 @@ type route struct {
 	open   bool
 
 	// name is the OpenAPI operation ID, which generated clients use as the method name. summary is the operation's
-	// short description, which also appears in reference/http.md.
+	// short description, which also appears in reference/http.md. A route without a name is not documented.
 	name, summary string
+	// ofModule marks a module's route, which the OpenAPI document lists only if the chain has modules.
+	ofModule bool
 	// params declares the path parameters and all query parameters. The router rejects any other parameter unless
 	// moreParams is set.
 	params     []param
@@ -90,7 +92,6 @@ var (
 	}
 	paramProof  = param{name: "proof", value: valueBool, doc: "Includes a proof that can be verified offline."}
 	paramPubkey = param{name: "pubkey", value: valueAccount, doc: "The account ID: its first key, or a 0x address."}
-	paramBridge = param{name: "name", value: valueString, doc: "The name of the bridge."}
 )
 
 // routes returns all routes except the index routes and the status page routes. scrape serves /metrics.
@@ -200,31 +201,7 @@ func (s *Server) routes(scrape http.Handler) []route {
 			{name: "type", value: valueString, repeated: true, doc: "Like app, but only events of these types."},
 			{name: "account", value: valueAccount, doc: "Like app, but only events that concern this account."},
 		},
-	}, {
-		method: get, path: "/v1/bridges", pool: s.reads, handle: s.getBridges, needs: []any{b.BlockReader},
-		name: "getBridges", summary: "Returns the bridges to other chains.", response: api.Bridges{},
-		params: []param{paramConsistency},
-	}, {
-		method: get, path: "/v1/bridges/{name}/withdrawals", pool: s.reads, handle: s.withBridges(s.getWithdrawals),
-		name: "getWithdrawals", summary: "Returns the open withdrawals of a bridge.", response: api.Withdrawals{},
-		params: []param{
-			paramBridge, paramConsistency,
-			{name: "after", value: valueNumber, doc: "Only withdrawals with a higher id."},
-			{name: "limit", value: valueNumber, doc: "Page size: 100 withdrawals by default, at most 1000."},
-			{name: "tx", value: valueHex32, doc: "Only withdrawals made by the transaction with this hash."},
-		},
-	}, {
-		method: get, path: "/v1/bridges/{name}/withdrawals/{id}", pool: s.reads, handle: s.withBridges(s.getWithdrawal),
-		name: "getWithdrawal", summary: "Returns a withdrawal, open or closed.", response: api.Withdrawal{},
-		params: []param{
-			paramBridge, {name: "id", value: valueNumber, doc: "The id of the withdrawal."}, paramConsistency,
-		},
-	}, {
-		method: get, path: "/v1/bridges/{name}/payouts/{id}", pool: s.reads, handle: s.withBridges(s.getPayout),
-		name: "getPayout", summary: "Returns the withdrawal or the unmatched payout with a payout ID.",
-		response: api.Withdrawal{},
-		params:   []param{paramBridge, {name: "id", value: valueHex32, doc: "The payout ID."}, paramConsistency},
-	}, {
+	}, s.modulePlaceholder(), {
 		method: get, path: "/v1/keys", pool: s.reads, handle: s.getKeys, needs: []any{b.BlockReader},
 		name: "getKeys", summary: "Returns the keys that sign blocks, with their grants.", response: api.Keys{},
 	}, {

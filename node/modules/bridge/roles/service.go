@@ -58,7 +58,7 @@ type service struct {
 var _ interface {
 	fullnode.Service
 	fullnode.Watcher
-	server.Bridges
+	fullnode.RouteProvider
 	health.Source
 } = (*service)(nil)
 
@@ -122,6 +122,9 @@ func (s *service) Run(ctx context.Context) {
 	case <-ctx.Done():
 	}
 }
+
+// Routes implements [fullnode.RouteProvider].
+func (s *service) Routes() []server.ReadRoute { return Routes(s.reader) }
 
 // CheckHealth implements health.Source.
 func (s *service) CheckHealth(now time.Time) []api.Problem {
