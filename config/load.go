@@ -35,6 +35,8 @@ type Program struct {
 	Modules []chain.Module
 	// Checkers are the modules that have their own rules for a node's settings.
 	Checkers []Checker
+	// SectionOwners are the modules that have their own section in config.json.
+	SectionOwners []SectionOwner
 
 	loaded *Node // see [Program.ReusingGenesis]
 }
@@ -88,7 +90,7 @@ func (p Program) Parse(data []byte, dir string) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.dir = dir
+	cfg.dir, cfg.owners = dir, p.SectionOwners
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
@@ -114,7 +116,7 @@ func (p Program) ReadFile(path string) (*Config, []byte, error) {
 		return nil, nil, fmt.Errorf("config %s: %w", path, err)
 	}
 	cfg.dir = filepath.Dir(abs)
-	cfg.program = p.Name
+	cfg.program, cfg.owners = p.Name, p.SectionOwners
 	cfg.service = findService(abs)
 	if info, err := os.Stat(path); err == nil {
 		cfg.private = info.Mode()&0o004 == 0
@@ -212,9 +214,7 @@ func (c *Config) complete() error {
 	for i, origin := range c.API.Origins {
 		c.API.Origins[i] = strings.TrimSuffix(keyword(origin), "/")
 	}
-	for i := range c.Bridges {
-		c.Bridges[i] = c.Bridges[i].WithDefaults()
-	}
+	c.applyModuleDefaults()
 	err := c.Validate() // before listen is filled in, so that an invalid address in peers is reported only once
 	if !c.IsReplica() {
 		c.Listen = c.ListenAddr()

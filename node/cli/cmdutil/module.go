@@ -22,7 +22,7 @@ import (
 
 // Module is an optional feature that can be linked into a binary. The packages bridge, index, s3 and demo in
 // node/modules each provide one. A module also implements one or more of [Commands], [TxCommands], [ChainModule],
-// [NodeModule], [RecoveryGuard], [ObjectStore] and [config.Checker].
+// [NodeModule], [RecoveryGuard], [ObjectStore], [config.SectionOwner] and [config.Checker].
 type Module = interface {
 	// Name returns the name of the module's package.
 	Name() string

@@ -10,7 +10,6 @@ import (
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
-	"github.com/baton-ha/baton/config/settings"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/processor"
@@ -49,12 +48,11 @@ func (b *Binary) openFiles(path string, cfg *config.Config) (*config.Node, error
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(
-		b.RequireModule("bridges", "bridge", len(files.Config.Bridges) > 0),
-		b.RequireModule("index.database", "index", files.Database != ""),
-		b.RequireModule("backup.to", "s3", settings.IsBucketURL(files.Config.Backup.To)),
-		b.RequireModule("object_store", "s3", files.Config.ObjectStore != config.ObjectStore{}),
-	); err != nil {
+	var missing []error
+	for _, r := range files.Requirements() {
+		missing = append(missing, b.RequireModule(r.Key, r.Module, true))
+	}
+	if err := errors.Join(missing...); err != nil {
 		return nil, fmt.Errorf("config %s: %w", path, err)
 	}
 	return files, nil

@@ -182,14 +182,10 @@ type configDiff struct {
 // changedFiles reports, for each config key that names a file, whether the file's contents differ between old and next.
 // [Reloader.Apply] compares the certificate itself.
 func changedFiles(old, next *config.Node) map[string]bool {
-	return map[string]bool{
+	changed := map[string]bool{
 		"keys.node":      !bytes.Equal(next.NodeKey, old.NodeKey),
 		"keys.app":       !bytes.Equal(next.AppKey, old.AppKey),
 		"keys.processor": !bytes.Equal(next.ProcessorKey, old.ProcessorKey),
-		"keys.bridge":    !reflect.DeepEqual(next.BridgeKey, old.BridgeKey),
-		"keys.listener":  !reflect.DeepEqual(next.ListenerKey, old.ListenerKey),
-		"keys.approver":  !reflect.DeepEqual(next.ApproverKey, old.ApproverKey),
-		"keys.submitter": !reflect.DeepEqual(next.SubmitterKey, old.SubmitterKey),
 		"keys.token":     next.Token != old.Token,
 		"api.ca_file":    !next.RootCAs.Equal(old.RootCAs),
 		"api.auth":       !reflect.DeepEqual(next.Tokens, old.Tokens),
@@ -198,6 +194,12 @@ func changedFiles(old, next *config.Node) map[string]bool {
 		"index.database": next.Database != old.Database && next.Config.Index.Database != "",
 		"index.webhooks": !slices.EqualFunc(next.WebhookSecrets, old.WebhookSecrets, bytes.Equal),
 	}
+	for _, n := range []*config.Node{old, next} {
+		for key := range n.WalletKeys {
+			changed[key] = !reflect.DeepEqual(next.WalletKeys[key], old.WalletKeys[key])
+		}
+	}
+	return changed
 }
 
 func (r *Reloader) diffConfig(next *config.Node) *configDiff {

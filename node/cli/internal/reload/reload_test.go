@@ -19,13 +19,13 @@ type walletKey struct{ ethsig.Key }
 // A reload must notice a change in any file that a node loads, including files that are added later.
 func TestEveryLoadedFileIsCompared(t *testing.T) {
 	changed := map[reflect.Type]any{
-		reflect.TypeFor[ed25519.PrivateKey](): ed25519.PrivateKey{1},
-		reflect.TypeFor[ethsig.Key]():         walletKey{},
-		reflect.TypeFor[*chain.Genesis]():     &chain.Genesis{},
-		reflect.TypeFor[settings.Tokens]():    settings.Tokens{},
-		reflect.TypeFor[*x509.CertPool]():     x509.NewCertPool(),
-		reflect.TypeFor[string]():             "other",
-		reflect.TypeFor[[][]byte]():           [][]byte{{1}},
+		reflect.TypeFor[ed25519.PrivateKey]():    ed25519.PrivateKey{1},
+		reflect.TypeFor[map[string]ethsig.Key](): map[string]ethsig.Key{"keys.listener": walletKey{}},
+		reflect.TypeFor[*chain.Genesis]():        &chain.Genesis{},
+		reflect.TypeFor[settings.Tokens]():       settings.Tokens{},
+		reflect.TypeFor[*x509.CertPool]():        x509.NewCertPool(),
+		reflect.TypeFor[string]():                "other",
+		reflect.TypeFor[[][]byte]():              [][]byte{{1}},
 	}
 	comparedElsewhere := []string{"Config", "TLS", "ProcessorKeyFrom", "ChainStarted"}
 	old := config.Node{Config: &config.Config{Index: config.Index{Database: "file:database"}}}

@@ -431,7 +431,8 @@ func (l *layout) buildConfigs() ([]*config.Config, error) {
 		// Drop any entry for this bridge that an interrupted run left behind.
 		cfg.Bridges = slices.DeleteFunc(cfg.Bridges, func(o config.Bridge) bool { return o.Name == link.Name })
 		cfg.Bridges = append(cfg.Bridges, link)
-		if err := cfg.Validate(); err != nil {
+		// Only a config that a program has parsed is validated by its modules, and cfg may be new.
+		if _, err := l.program.Parse(cfg.Encode(), ""); err != nil {
 			return nil, err
 		}
 		list = append(list, cfg)

@@ -79,9 +79,9 @@ func TestAddBridge(t *testing.T) {
 		}
 		ports[n.Config.API.Listen] = path
 		has := map[string]bool{
-			config.RoleProcessor: n.BridgeKey != nil, config.RoleListener: n.ListenerKey != nil,
-			config.RoleApprover:  n.ApproverKey != nil,
-			config.RoleSubmitter: n.SubmitterKey != nil,
+			config.RoleProcessor: n.WalletKeys[ProcessorKey] != nil, config.RoleListener: n.WalletKeys[ListenerKey] != nil,
+			config.RoleApprover:  n.WalletKeys[ApproverKey] != nil,
+			config.RoleSubmitter: n.WalletKeys[SubmitterKey] != nil,
 		}
 		for role, key := range has {
 			if key != n.Config.HasRole(role) {
@@ -399,7 +399,7 @@ func (f fakeBridge) Deploy(g *chain.Genesis) (ethsig.Address, uint64, error) {
 	return b.Contract, b.Start, err
 }
 
-var baton = config.Program{Name: "baton", Modules: []chain.Module{ledger.Module{}}}
+var baton = config.Program{Name: "baton", Modules: []chain.Module{ledger.Module{}}, SectionOwners: []config.SectionOwner{Section{}}}
 
 // testCluster initializes a cluster and returns its directory.
 func testCluster(t *testing.T, opts provision.InitOptions) string {

@@ -1,8 +1,9 @@
-package config
+package setup
 
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestBridgeConfig(t *testing.T) {
@@ -11,7 +12,7 @@ func TestBridgeConfig(t *testing.T) {
 		`"keys":{"approver":"keys/a.json"},"bridges":[{"name":"eth",` +
 		`"rpc":["https://user:secret@rpc.example/v1?key=secret"]}]}`
 	c, err := baton.Parse([]byte(good), "/etc/baton")
-	if err != nil || !c.IsReplica() || c.Bridges[0].Finality != "finalized" || c.Bridges[0].Poll != defaultPoll {
+	if err != nil || !c.IsReplica() || c.Bridges[0].Finality != "finalized" || c.Bridges[0].Poll.Std() != 2*time.Second {
 		t.Fatalf("%+v %v", c, err)
 	}
 	for _, test := range []struct{ old, new, want string }{
