@@ -2,7 +2,6 @@ package clientcmd
 
 import (
 	"cmp"
-	"context"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -389,10 +388,4 @@ func newTxTransferCmd(p *cmdutil.Program) *cobra.Command {
 	cmdutil.AddRequiredFlag(cmd, &amount, "amount", "amount, a whole number (required)")
 	cmd.Flags().StringVar(&asset, "asset", client.NativeAsset, "asset to transfer")
 	return cmd
-}
-
-// HasBridges reports whether the chain has any bridges. If the nodes cannot be queried, it assumes that it does.
-func (f *TxFlags) HasBridges(ctx context.Context) bool {
-	all, err := f.API.Bridges(ctx)
-	return err != nil || len(all.Bridges) > 0
 }

@@ -64,7 +64,7 @@ func newUpgradeProposeCmd(p *cmdutil.Program) *cobra.Command {
 		Long: "propose asks the chain to switch to another application version. The switch happens without\n" +
 			"stopping any node, as soon as every voter runs a binary that contains the version and the chain's\n" +
 			"listeners or approvers, if it has any, have confirmed it.\n\n" +
-			"The switch does not wait for replicas, indexers and bridge roles, so propose refuses a version\n" +
+			"The switch does not wait for replicas, whatever their roles, so propose refuses a version\n" +
 			"that any of them lacks. It checks those that have reported to a processor within the last minute.\n\n" +
 			"With --wait, the command returns once the chain runs the new version. If the wait times out, the\n" +
 			"command fails but the proposal remains pending.",
@@ -94,7 +94,7 @@ func newUpgradeProposeCmd(p *cmdutil.Program) *cobra.Command {
 	cmd.Flags().BoolVar(&req.Force, "force", false,
 		"switch as soon as a majority of the voters has the version; the others stall until they are updated")
 	cmd.Flags().BoolVar(&req.IgnoreReplicas, "ignore-replicas", false,
-		"propose even if replicas, indexers or bridge roles lack the version; they stall until they are updated")
+		"propose even if replicas of any role lack the version; they stall until they are updated")
 	return cmdutil.Signing(cmdutil.WithProgress(cmd))
 }
 

@@ -16,7 +16,6 @@ import (
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/config/shellquote"
-	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
 	"github.com/baton-ha/baton/raftify/pkg/duration"
@@ -117,16 +116,6 @@ func (f *APIFlags) CommandLine() (string, bool) {
 	}
 	command := strings.Join(words, " ")
 	return command, OneLine(errors.New(command)) == command
-}
-
-// Bridges returns the bridges of the chain.
-func (f *APIFlags) Bridges(ctx context.Context) (api.Bridges, error) {
-	ctx, c, done, err := f.Open(ctx)
-	if err != nil {
-		return api.Bridges{}, err
-	}
-	defer done()
-	return c.Bridges(ctx)
 }
 
 // tokenFlag is the --token flag, which supplies a bearer token for the API.

@@ -55,6 +55,11 @@ type NodeModule interface {
 type RecoveryGuard interface {
 	Module
 	recovery.Guard
+	// RecoveryHelp returns a paragraph for the help of `recover start`, which says when the module refuses.
+	RecoveryHelp() string
+	// RestoreNotes returns the module's advice for an operator who has restored or rolled back the chain with the given
+	// genesis file.
+	RestoreNotes(genesis []byte, rollback bool) []string
 }
 
 // ObjectStore is implemented by a [Module] that can open an s3:// URL as a backup store.

@@ -39,9 +39,8 @@ func newRecoverStartCmd(p *cmdutil.Program) *cobra.Command {
 			"refuses if they have a leader or could elect one, or if another node has a better copy of the\n" +
 			"chain. It cannot see machines behind a network partition, so switch those off first.\n\n" +
 			"start also refuses to drop blocks that are within reach: if backup.to cannot be read or contains\n" +
-			"later blocks, if a replica that reports to sync.listen is ahead, or if the chain has a bridge and\n" +
-			"--from lists too few of its approvers' data directories. It refuses if a rollback has undone this\n" +
-			"node's blocks. It creates the new cluster's prefix in backup.to.\n\n" +
+			"later blocks, or if a replica that reports to sync.listen is ahead. It refuses if a rollback has\n" +
+			"undone this node's blocks. It creates the new cluster's prefix in backup.to.\n\n" +
 			"The nodes that responded are invited to the new cluster. They must join with an empty data\n" +
 			"directory, so run `baton reinit` on any that still have the old data. Add new machines with `baton\n" +
 			"member add`. Clients must wait until three voters have the chain; until then, `baton status` shows\n" +
@@ -98,6 +97,9 @@ func newRecoverStartCmd(p *cmdutil.Program) *cobra.Command {
 				"served.\n%s", cfg.ReportFile(), p.Program, formatKeepSources(o.Sources))
 			return err
 		},
+	}
+	for _, guard := range cmdutil.ModulesImplementing[cmdutil.RecoveryGuard](p) {
+		cmd.Long += "\n\n" + guard.RecoveryHelp()
 	}
 	decision.add(cmd)
 	cmd.Flags().StringSliceVar(&o.Lost, "lost", nil, "ids of the members whose machines are permanently lost")

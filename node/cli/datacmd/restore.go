@@ -170,7 +170,7 @@ func (f *restoreFlags) restoreFiles(cmd *cobra.Command) (res restoreResult, err 
 			return res, err
 		}
 	}
-	res.Backup.bundle.Notes = slices.Concat(res.Backup.bundle.Notes, r.Notes, res.lossNotes())
+	res.Backup.bundle.Notes = slices.Concat(res.Backup.bundle.Notes, r.Notes, res.lossNotes(f.program))
 	if res.RestoreResult, err = f.writeNodes(res.Backup); err != nil {
 		return res, err
 	}
@@ -193,7 +193,7 @@ func writeUndone(ctx context.Context, r *backup.Restore, path string) ([]backup.
 }
 
 // lossNotes returns remarks about the blocks that the restored cluster will lack.
-func (res restoreResult) lossNotes() (notes []string) {
+func (res restoreResult) lossNotes(p *cmdutil.Program) (notes []string) {
 	if res.Backup.From != 1 {
 		notes = append(notes, "older blocks are missing from this prefix; the state includes their effects, but their "+
 			"receipts may be lost")
@@ -202,24 +202,12 @@ func (res restoreResult) lossNotes() (notes []string) {
 		notes = append(notes, "changes to account keys are undone too, so a removed key works again until its account "+
 			"removes it again")
 	}
-	switch {
-	case !hasBridge(res.Backup.bundle.Genesis):
-	case res.Backup.restore.Origin.Lineage.Rollback:
-		notes = append(notes, "this chain has a bridge, and its payouts are never undone: keep services that send "+
-			"withdrawals stopped, add `--force bridge` to `recover start`, and follow "+
-			"bridge/INCIDENTS.md#withdrawals-in-lost-blocks")
-	default:
-		notes = append(notes, "this chain has a bridge: keep services that send withdrawals stopped, and pass the "+
-			"approvers' data directories to `recover start --from` (bridge/INCIDENTS.md#after-a-recovery-or-a-restore)")
+	for _, guard := range cmdutil.ModulesImplementing[cmdutil.RecoveryGuard](p) {
+		rollback := res.Backup.restore.Origin.Lineage.Rollback
+		notes = append(notes, guard.RestoreNotes(res.Backup.bundle.Genesis, rollback)...)
 	}
 	return append(notes, "if the processor key was rotated in a lost block, clients reject the new cluster until you "+
 		"rotate its processor key using the root key (operating/keys.md)")
-}
-
-// hasBridge reports whether a genesis file declares a bridge. A chain cannot add its first bridge later.
-func hasBridge(genesis []byte) bool {
-	var file struct{ Bridges []json.RawMessage }
-	return json.Unmarshal(genesis, &file) == nil && len(file.Bridges) > 0
 }
 
 // check refuses to restore while a node of the old cluster is still listening.

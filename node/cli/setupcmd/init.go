@@ -16,6 +16,10 @@ import (
 	"github.com/baton-ha/baton/node/cli/terminal/output"
 )
 
+// walletBalanceProblem completes the warning about initial balances that belong to Ethereum wallets.
+const walletBalanceProblem = "can be spent only on a chain with a bridge, because the account is an Ethereum wallet: " +
+	"see bridge/README.md before you start the chain"
+
 func newInitCmd(p *cmdutil.Program) *cobra.Command {
 	var (
 		opts                 provision.InitOptions

@@ -82,8 +82,7 @@ func summarize(path string, file *fundfile.File) string {
 	}
 	warn(file.Ownerless, "can never be spent, because the account is not an Ed25519 public key: check the file "+
 		"before you start the chain")
-	warn(file.Wallets, "can be spent only on a chain with a bridge, because the account is an Ethereum wallet: see "+
-		"bridge/README.md before you start the chain")
+	warn(file.Wallets, walletBalanceProblem)
 	return b.String()
 }
 

@@ -188,7 +188,7 @@ func (i *Installer) Run(ctx context.Context) {
 		if r := i.unreproducibleBlock(); r.cause != nil && !i.maySkipBlock(r.Height) {
 			i.deps.Owner.Fail(fmt.Errorf(`%w; keep the data directory; to continue from a later snapshot, which `+
 				`this node cannot verify, add {"mode": "state", "pin": {"height": %d, "hash": "%s"}} to the sync `+
-				"section of the config (on a bridge approver, pin only a block that the other approvers confirm)",
+				"section of the config (on an approver, pin only a block that the other approvers confirm)",
 				r.cause, r.Height, r.Hash))
 			return
 		}

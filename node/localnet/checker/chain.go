@@ -278,7 +278,7 @@ func parsePayment(text []byte) (entry, error) {
 
 var (
 	errNoPayment = errors.New("not a payment")
-	errOther     = errors.New("a message about the chain version, its keys or a bridge, a no-op, or an operator's mark")
+	errOther     = errors.New("a message about the chain version, its keys or a module, a no-op, or an operator's mark")
 )
 
 // replay re-executes the chain from genesis, independently of the nodes.

@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -16,6 +17,26 @@ import (
 
 // lostWithdrawalsGuide is the procedure for a chain that may have lost a withdrawal which the approvers have signed.
 const lostWithdrawalsGuide = "bridge/INCIDENTS.md#withdrawals-in-lost-blocks"
+
+// RecoveryHelp implements [cmdutil.RecoveryGuard].
+func (module) RecoveryHelp() string {
+	return "If the chain has a bridge, start refuses if --from lists too few of its approvers' data directories."
+}
+
+// RestoreNotes implements [cmdutil.RecoveryGuard]. The genesis file is enough to recognize a chain with a bridge,
+// because a chain cannot add its first bridge later.
+func (module) RestoreNotes(genesis []byte, rollback bool) []string {
+	var file struct{ Bridges []json.RawMessage }
+	switch {
+	case json.Unmarshal(genesis, &file) != nil || len(file.Bridges) == 0:
+		return nil
+	case rollback:
+		return []string{"this chain has a bridge, and its payouts are never undone: keep services that send " +
+			"withdrawals stopped, add `--force bridge` to `recover start`, and follow " + lostWithdrawalsGuide}
+	}
+	return []string{"this chain has a bridge: keep services that send withdrawals stopped, and pass the " +
+		"approvers' data directories to `recover start --from` (bridge/INCIDENTS.md#after-a-recovery-or-a-restore)"}
+}
 
 // CheckRecovery implements [recovery.Guard]. A payment needs K of the N approvers, and each stores a withdrawal's block
 // before it signs. Any N-K+1 of their directories therefore contain every payable withdrawal (PROTOCOL B27).
