@@ -434,8 +434,8 @@ func readBlockZeroRecord(f *Fields) (r BlockZeroRecord, err error) {
 // contents of the module's section in the genesis file, and marshals to that section's JSON. The zero value represents
 // just the module's code, as passed to [ParseGenesis].
 //
-// Only baton itself can implement a module, because the executor requires additional methods. The bridge
-// (node/modules/bridge/ledger) is the only module so far, and this interface may change when a second one is added.
+// Only baton itself can implement a module, because the executor requires additional methods. The interface
+// may change in any release. For an example, see node/modules/bridge/ledger.
 type Module interface {
 	// Name returns the name of the module's section in the genesis file.
 	Name() string

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/chain"
+	"github.com/baton-ha/baton/node/chain/internal/appdef"
 )
 
 // accountKeyMessage is a [chain.KeyMessage] that the executor can apply.
@@ -86,7 +87,7 @@ func (m *accountKeyMessage) apply(keys *chain.SignerSet, wallets bool) error {
 	case len(keys.PublicKeys) == chain.MaxAccountKeys:
 		return fmt.Errorf("an account can have at most %d keys", chain.MaxAccountKeys)
 	case wallet && !wallets:
-		return errors.New("external wallets can sign only on a chain with a bridge")
+		return appdef.ErrNoWallets
 	case !wallet && !block.IsOnCurve(m.PublicKey):
 		return fmt.Errorf("%s is not a valid Ed25519 key", m.PublicKey)
 	default:

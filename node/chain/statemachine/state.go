@@ -369,3 +369,15 @@ func (s *State) Supply(asset string) (chain.Amount, error) {
 	}
 	return decodeSupply(value), nil
 }
+
+// keyBridges is a parameter that exists only on chains with bridges. See [appdef.BridgeModule].
+const keyBridges = paramPrefix + appdef.BridgeModule
+
+// checkModules returns an error if the state belongs to a module that is missing from the genesis file's modules.
+func (p *params) checkModules(modules []Rules) error {
+	isBridge := func(m Rules) bool { return m.Name() == appdef.BridgeModule }
+	if p.hasBridges && !slices.ContainsFunc(modules, isBridge) {
+		return fmt.Errorf("%w: the state contains bridges, but the genesis file declares none", chain.ErrBadGenesis)
+	}
+	return nil
+}

@@ -348,3 +348,30 @@ func NewProblem(reason api.Reason, format string, args ...any) api.Problem {
 	}
 	return p
 }
+
+// ReplicaProblemText returns the description of a problem reported by a replica, or "" if replicas do not report that
+// reason.
+func ReplicaProblemText(r api.Reason) string {
+	return map[api.Reason]string{
+		api.ReasonCodeMissing:    "the binary lacks the application version that the chain runs",
+		api.ReasonBinaryMismatch: "the binary contains different code under the same version name",
+		api.ReasonIndex:          "the index database or the application's Index method is failing",
+		api.ReasonNondeterminism: "a block could not be reproduced",
+		api.ReasonHandler:        "the application crashed the process",
+		api.ReasonCrashed:        "the process crashed and was restarted",
+		api.ReasonQuery:          "a query is hanging",
+		api.ReasonDiskLow:        "the disk is low on free space",
+		api.ReasonDiskFull:       "the disk is full",
+		api.ReasonDiskFailing:    "the disk is failing",
+		api.ReasonCorrupt:        "the data directory is corrupt",
+		api.ReasonChainMismatch:  "the local blocks do not match the chain",
+		api.ReasonForked:         "the local blocks are on a fork of the chain",
+		api.ReasonSyncStalled:    "block sync has stalled",
+		api.ReasonBehind:         "block sync has been behind for more than a minute",
+		api.ReasonIndexBehind:    "the index is behind or incomplete",
+		api.ReasonWebhook:        "a webhook is failing or behind",
+		api.ReasonBridge:         "a bridge role is failing",
+		api.ReasonCannotRestart:  "the node would fail to restart with its current files",
+		api.ReasonCertificate:    "the TLS certificate is expiring or invalid",
+	}[r]
+}

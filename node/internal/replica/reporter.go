@@ -44,7 +44,7 @@ func (r *reporter) reportProblems(ctx context.Context) {
 			}
 			// An observing binary already contains the upcoming version, so its missing code is not worth reporting.
 			observes := p.Reason == api.ReasonCodeMissing && r.fullNode.Executor.NeedsSnapshot(r.fullNode.Final.State())
-			if fullnode.ReplicaProblemText(p.Reason) != "" && !observes {
+			if health.ReplicaProblemText(p.Reason) != "" && !observes {
 				report.Reasons = append(report.Reasons, p.Reason)
 			}
 		}

@@ -28,12 +28,7 @@ var amountViews = []amountView{{
 		{"amount", `CASE WHEN type IN ('transfer', 'fee', 'mint', 'burn') THEN fields->>'amount' END`},
 	},
 	from: `event_log WHERE type IN ('transfer', 'fee', 'mint', 'burn')`,
-}, {
-	name:    "deposits",
-	columns: `height, time, fields->>'bridge' AS bridge, fields->>'account' AS account, fields->>'asset' AS asset`,
-	amounts: []amountColumn{{"amount", `CASE WHEN type = 'bridge.deposit' THEN fields->>'amount' END`}},
-	from:    `event_log WHERE type = 'bridge.deposit' AND type <> 'transfer'`,
-}, {
+}, depositsView, {
 	name:    "statements",
 	columns: `c.account, c.asset, c.height, c.event_index, b.time, t.hash AS tx_hash, c.kind`,
 	amounts: []amountColumn{{"amount", "c.amount"}, {"balance", "c.balance"}},
