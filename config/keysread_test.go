@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	modulePath   = "github.com/baton-ha/baton/"
-	configPath   = modulePath + "config"
-	settingsPath = modulePath + "config/settings"
+	importPrefix = "github.com/baton-ha/baton/"
+	configPath   = importPrefix + "config"
+	settingsPath = importPrefix + "config/settings"
 )
 
 // A key that is parsed, validated and documented, but never read, silently does nothing. This test type-checks the
@@ -33,7 +33,7 @@ func TestEveryKeyIsRead(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too long for -short")
 	}
-	program := typeCheck(t, modulePath+"cmd/baton")
+	program := typeCheck(t, importPrefix+"cmd/baton")
 	read := program.fieldsRead()
 	for key, field := range program.keyFields("", reflect.TypeFor[Config]()) {
 		if !read[field] {
@@ -83,7 +83,7 @@ func typeCheck(t *testing.T, root string) *checkedProgram {
 		if err := listed.Decode(&pkg); err != nil {
 			t.Fatal(err)
 		}
-		if !strings.HasPrefix(pkg.ImportPath, modulePath) {
+		if !strings.HasPrefix(pkg.ImportPath, importPrefix) {
 			exportFiles[pkg.ImportPath] = pkg.Export
 			continue
 		}

@@ -106,12 +106,12 @@ func (k PublicKey) EVMAddress() (ethsig.Address, bool) {
 // can sign for it. The same app and name always yield the same account, and different names yield different accounts.
 // Recent results are cached, so a handler can call ModuleAccount every time it runs. It is safe for concurrent use.
 func ModuleAccount(app, name string) PublicKey {
-	hash := maphash.Comparable(moduleAccountSeed, [2]string{app, name})
-	slot := &moduleAccounts[hash%uint64(len(moduleAccounts))]
+	hash := maphash.Comparable(derivedAccountSeed, [2]string{app, name})
+	slot := &derivedAccounts[hash%uint64(len(derivedAccounts))]
 	if c := slot.Load(); c != nil && c.app == app && c.name == name {
 		return c.key
 	}
-	key := deriveModuleAccount(app, name)
+	key := deriveAccount(app, name)
 	if len(app)+len(name) <= maxCachedNameBytes {
 		// Copy the names, which may be substrings of much larger strings.
 		slot.Store(&derivedAccount{strings.Clone(app), strings.Clone(name), key})
@@ -119,23 +119,23 @@ func ModuleAccount(app, name string) PublicKey {
 	return key
 }
 
-// moduleAccounts caches the results of [ModuleAccount], because testing whether a key is on the curve takes longer than
-// a transfer. Each name hashes to one slot and evicts the previous entry, so the cache stays below 400 KiB.
+// derivedAccounts caches the results of [ModuleAccount], because testing whether a key is on the curve takes longer
+// than a transfer. Each name hashes to one slot and evicts the previous entry, so the cache stays below 400 KiB.
 var (
-	moduleAccounts    [1024]atomic.Pointer[derivedAccount]
-	moduleAccountSeed = maphash.MakeSeed()
+	derivedAccounts    [1024]atomic.Pointer[derivedAccount]
+	derivedAccountSeed = maphash.MakeSeed()
 )
 
 // maxCachedNameBytes limits the total length of the two names in a derivedAccount.
 const maxCachedNameBytes = 256
 
-// derivedAccount is an immutable entry of moduleAccounts.
+// derivedAccount is an immutable entry of derivedAccounts.
 type derivedAccount struct {
 	app, name string
 	key       PublicKey
 }
 
-func deriveModuleAccount(app, name string) PublicKey {
+func deriveAccount(app, name string) PublicKey {
 	const domain = "baton/purse/v1\n"
 	text := append([]byte(domain), app...)
 	text = append(text, 0) // an unambiguous separator, since App names contain no zero byte

@@ -41,9 +41,9 @@ func TestModuleAccountCache(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, app := range []string{"a", "a1", strings.Repeat("a", maxCachedNameBytes)} {
 		wg.Go(func() {
-			for i := range len(moduleAccounts) {
+			for i := range len(derivedAccounts) {
 				name := strconv.Itoa(i)
-				want := deriveModuleAccount(app, name)
+				want := deriveAccount(app, name)
 				for range 2 {
 					if got := ModuleAccount(app, name); got != want {
 						t.Errorf("ModuleAccount(%q, %q) = %s, want %s", app, name, got, want)
@@ -53,8 +53,8 @@ func TestModuleAccountCache(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	for i := range moduleAccounts {
-		if c := moduleAccounts[i].Load(); c != nil && len(c.app)+len(c.name) > maxCachedNameBytes {
+	for i := range derivedAccounts {
+		if c := derivedAccounts[i].Load(); c != nil && len(c.app)+len(c.name) > maxCachedNameBytes {
 			t.Fatalf("the cache retains the long name %q, %q", c.app, c.name)
 		}
 	}

@@ -108,8 +108,8 @@ func selfCommandLine() string {
 	// `go run` executes a binary in its temporary directory or in the build cache.
 	if regexp.MustCompile(`/go-build\d+/|/[0-9a-f]{64}-d/`).MatchString(os.Args[0]) {
 		if info, ok := debug.ReadBuildInfo(); ok && info.Path != "command-line-arguments" {
-			rest, inModule := strings.CutPrefix(info.Path, info.Main.Path)
-			if _, err := os.Stat("go.mod"); err == nil && inModule {
+			rest, inMainTree := strings.CutPrefix(info.Path, info.Main.Path)
+			if _, err := os.Stat("go.mod"); err == nil && inMainTree {
 				return "go run ." + rest
 			}
 			return "go run " + info.Path

@@ -15,7 +15,7 @@ import (
 	"testing"
 )
 
-const module = "github.com/baton-ha/baton/"
+const importPrefix = "github.com/baton-ha/baton/"
 
 // free matches the names that are excluded from the compatibility promise, even though their package or type is
 // covered.
@@ -73,7 +73,7 @@ func TestGoPackagesAreKept(t *testing.T) {
 	supported := stablePackages(t)
 	args := []string{"list", "-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}"}
 	for path := range supported {
-		args = append(args, module+path)
+		args = append(args, importPrefix+path)
 	}
 	list := exec.CommandContext(t.Context(), "go", args...)
 	list.Stderr = t.Output()
@@ -83,7 +83,7 @@ func TestGoPackagesAreKept(t *testing.T) {
 	for line := range strings.Lines(string(out)) {
 		path, file, _ := strings.Cut(strings.TrimSpace(line), "\t")
 		compiled[path] = file
-		if dir, ours := strings.CutPrefix(path, module); ours {
+		if dir, ours := strings.CutPrefix(path, importPrefix); ours {
 			_, err := os.ReadDir("../../../" + dir) // makes the go test cache depend on the sources
 			must(t, err)
 		}
@@ -96,7 +96,7 @@ func TestGoPackagesAreKept(t *testing.T) {
 	// imported packages use.
 	imported := map[string]*types.Package{}
 	for path := range supported {
-		imported[path], err = packages.Import(module + path)
+		imported[path], err = packages.Import(importPrefix + path)
 		must(t, err)
 	}
 	for path, names := range supported {
@@ -125,7 +125,7 @@ type surface struct {
 
 // nameOf returns the name of a declaration with its directory, such as node/chain.Context.
 func nameOf(o types.Object) string {
-	return strings.TrimPrefix(o.Pkg().Path(), module) + "." + o.Name()
+	return strings.TrimPrefix(o.Pkg().Path(), importPrefix) + "." + o.Name()
 }
 
 func (s *surface) add(format string, args ...any) {
@@ -246,11 +246,11 @@ func (s *surface) follow(user string, t types.Type) {
 // use records that a promised name refers to a type. A type in package api or block is then implicitly promised, along
 // with its constants. A type in any other package must be promised explicitly.
 func (s *surface) use(user string, used *types.TypeName) {
-	if used.Pkg() == nil || !strings.HasPrefix(used.Pkg().Path(), module) || s.usedBy[used] != "" {
+	if used.Pkg() == nil || !strings.HasPrefix(used.Pkg().Path(), importPrefix) || s.usedBy[used] != "" {
 		return
 	}
 	s.usedBy[used] = user
-	if path := used.Pkg().Path(); path != module+"node/api" && path != module+"blockstore/block" {
+	if path := used.Pkg().Path(); path != importPrefix+"node/api" && path != importPrefix+"blockstore/block" {
 		return
 	}
 	s.addObject(used)

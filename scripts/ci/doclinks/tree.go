@@ -22,7 +22,7 @@ import (
 var generatedDirs = []string{".git", "bin", "dist", "chaos-report", "node_modules"}
 
 var (
-	moduleLine   = regexp.MustCompile(`(?m)^module (\S+)`)
+	goModLine    = regexp.MustCompile(`(?m)^module (\S+)`)
 	majorVersion = regexp.MustCompile(`^v\d+$`)
 )
 
@@ -76,8 +76,8 @@ func readTree(root string) (*tree, error) {
 		}
 		dir := filepath.Join(root, name)
 		importPaths[name] = path.Join(importPaths[path.Dir(name)], d.Name())
-		if text, err := os.ReadFile(filepath.Join(dir, "go.mod")); err == nil && moduleLine.Match(text) {
-			importPaths[name] = string(moduleLine.FindSubmatch(text)[1])
+		if text, err := os.ReadFile(filepath.Join(dir, "go.mod")); err == nil && goModLine.Match(text) {
+			importPaths[name] = string(goModLine.FindSubmatch(text)[1])
 		}
 		p, err := t.parseDir(dir, importPaths[name])
 		if err == nil && len(p.files) > 0 {
