@@ -35,4 +35,6 @@
 // be mined returns an [UnknownOutcomeError].
 //
 // All of this happens during method calls. The Client starts no background goroutine.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package evm

@@ -22,4 +22,6 @@
 // [Roles] runs one loop per role and bridge, plus a watcher loop per bridge that reports the contract's pauses,
 // delayed calls and losses. A loop reads the chain through the local node, which implements [Chain], and reads the
 // contract through [ContractClient], which package evm implements.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package roles

@@ -1,4 +1,6 @@
 // Package setup adds a bridge to the files of a cluster that has not started yet.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package setup
 
 import (

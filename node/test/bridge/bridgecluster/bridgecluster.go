@@ -1,4 +1,6 @@
 // Package bridgecluster adds a bridge to a [localnet.Cluster].
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package bridgecluster
 
 import (

@@ -1,4 +1,6 @@
 // Package bridgeload simulates users who deposit and withdraw through a bridge, for tests and simulations.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package bridgeload
 
 import (

@@ -9,4 +9,6 @@
 // A [Provider] adds the limits and errors of a hosted provider.
 //
 // Gas is free. The private keys are publicly known, so a devchain must never hold anything of value.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package devchain

@@ -2,6 +2,8 @@
 // implements the ABI encoding of its calls and events.
 //
 // `make contract` compiles Bridge.sol to Bridge.json, which this package embeds.
+//
+// The names in this package are not part of baton's stable API, and may change in any release.
 package contract
 
 import (
