@@ -1,3 +1,5 @@
+#!/usr/bin/env bash
+# shellcheck disable=SC2016 # the inner shells expand these variables
 # Starts three nodes with host names while no name server knows them, and then while the first of two name servers is
 # dead. B is the program, D a directory.
 ip link set lo up

@@ -1,3 +1,5 @@
+#!/usr/bin/env bash
+# shellcheck disable=SC2016 # the inner shells expand these variables
 # Runs two nodes on machines whose /etc/hosts is that of Debian's installer. B is the program, D a directory.
 mount -t tmpfs tmpfs /run
 "$B" init --nodes 2 --hosts alpha,beta --out "$D/c" >/dev/null
@@ -25,6 +27,7 @@ for i in 1 2; do
 	on $i ip link set eth0 up
 	on $i ip route add default via 10.8.0.254
 done
+# shellcheck disable=SC2086 # a command consists of several words
 for command in run 'config check --local'; do
 	refuses 'alpha resolves only to the loopback address 127.0.1.1.*/etc/hosts' $command
 	BATON_LISTEN=0.0.0.0:7000 BATON_API_LISTEN=0.0.0.0:7002 \

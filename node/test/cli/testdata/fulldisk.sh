@@ -1,3 +1,4 @@
+#!/usr/bin/env bash
 # Another program fills a node's disk to the last byte. B is the program, D a directory.
 ip link set lo up
 mkdir "$D/disk"

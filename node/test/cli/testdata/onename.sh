@@ -1,3 +1,4 @@
+#!/usr/bin/env bash
 # Clients know one host name, which has an address for each of three nodes. The first node is cut off from the others,
 # and later its address is silent. B is the program, D a directory.
 ip link set lo up

@@ -1,3 +1,4 @@
+#!/usr/bin/env bash
 # Three machines have a firewall that admits only the members' addresses, and a second address that the kernel prefers
 # as the source. Node 3 is behind NAT. B is the program, D a directory.
 mount -t tmpfs tmpfs /run
