@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/baton-ha/baton/blockstore/block"
+	"github.com/baton-ha/baton/config"
 	"github.com/baton-ha/baton/node/chain"
 	"github.com/baton-ha/baton/node/cli/clitest"
 	"github.com/baton-ha/baton/node/cli/rootcmd"
@@ -36,6 +37,25 @@ func TestListenersDoNotRequireBridgeModule(t *testing.T) {
 	if hashes[0] != hashes[1] {
 		t.Errorf("block 0 is %s without the modules, but %s with them", hashes[0], hashes[1])
 	}
+}
+
+// An operator may administer a node with a binary that lacks the module. It must not leave a new member without the key
+// that signs payments, nor accept a node with a bridge role.
+func TestBinaryWithoutBridgeModule(t *testing.T) {
+	bare := rootcmd.New("baton", nil, chain.Ledger())
+	dir, out := filepath.Join(t.TempDir(), "cluster"), t.TempDir()
+	conf := filepath.Join(dir, "node1", "config.json")
+	mustSucceed(t, "init", "--out", dir)
+	key := mustSucceed(t, "key", "new", "--type", "secp256k1", "--out", filepath.Join(dir, "node1", config.BridgeKeyFile))
+
+	clitest.MustSucceed(t, bare, "member", "add", "--config", conf, "--files-only", "--id", "node4", "--host", "127.0.0.4",
+		"--out", out)
+	if got := mustSucceed(t, "key", "show", "--key", filepath.Join(out, config.BridgeKeyFile)); got != key {
+		t.Errorf("the new member has the bridge key %q, want %q", got, key)
+	}
+
+	t.Setenv("BATON_ROLES", "processor,listener")
+	clitest.MustContain(t, clitest.MustFail(t, bare, "config", "check", "--config", conf), "without the bridge module")
 }
 
 func TestSigningCommandsIgnoreNoFlag(t *testing.T) {
