@@ -112,7 +112,7 @@ func profileUnderLoad(ctx context.Context, n *localnet.Node, above uint64, d tim
 	}
 	client := admin.NewHTTPClient(n.Data)
 	defer client.CloseIdleConnections()
-	url := fmt.Sprint("http://admin/debug/pprof/profile?seconds=", int(d.Seconds()))
+	url := fmt.Sprint("http://admin", admin.PathProfile, "profile?seconds=", int(d.Seconds()))
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, err

@@ -72,6 +72,7 @@ func TestClient(t *testing.T) {
 }
 
 func testClient(t *testing.T, rules Rules) {
+	t.Helper()
 	l := newLab(t, rules, nil)
 	c := l.client(gas)
 	s := l.sets()

@@ -76,7 +76,7 @@ func deposits(l *lab) {
 	// A bridge that does not list Ether as an asset must reject Ether deposits.
 	s := l.sets()
 	s.Tokens = l.tokens
-	other := l.deploy(batonChain, &s)
+	other := l.deploy(&s)
 	if got := l.call(user, other, 5, 5_000_000, call(account, ether, 5)); got != "BadToken" {
 		l.Errorf("ether that is not listed: %q", got)
 	}

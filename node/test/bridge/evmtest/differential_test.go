@@ -35,7 +35,7 @@ func request(t *testing.T, url string, result any, method string, params ...any)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer resp.Body.Close()
+	defer resp.Body.Close() //nolint:errcheck // only read from
 	var a struct {
 		Result json.RawMessage
 		Error  *struct{ Message string }

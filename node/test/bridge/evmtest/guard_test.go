@@ -23,7 +23,7 @@ func (l *lab) limited() ledger.Sets {
 	s := l.sets()
 	s.Delay = uint32(delay / time.Second)
 	s.Limits = []chain.Amount{chain.NewAmount(100)}
-	l.domain.Contract = l.deploy(batonChain, &s)
+	l.domain.Contract = l.deploy(&s)
 	l.deposit(ether, 1000)
 	return s
 }

@@ -81,7 +81,7 @@ func newLab(tb testing.TB, rules Rules, code []byte) *lab {
 	}
 	s := l.sets()
 	l.domain = ledger.Domain{ChainID: devchain.ChainID, ChainHash: contract.ChainHash(batonChain)}
-	l.domain.Contract = l.deploy(batonChain, &s)
+	l.domain.Contract = l.deploy(&s)
 	return l
 }
 
@@ -92,9 +92,9 @@ func (l *lab) check(err error) {
 	}
 }
 
-func (l *lab) deploy(chainID string, s *ledger.Sets) ethsig.Address {
+func (l *lab) deploy(s *ledger.Sets) ethsig.Address {
 	l.Helper()
-	data := contract.EncodeDeploy(chainID, s)
+	data := contract.EncodeDeploy(batonChain, s)
 	if l.code != nil {
 		data = append(slices.Clone(l.code), data[len(data)-2*32-len(s.EncodeABI()):]...)
 	}
@@ -187,8 +187,7 @@ func (l *lab) call(from *ethkey.PrivateKey, to ethsig.Address, wei int64, gas ui
 	if err == nil {
 		return ""
 	}
-	var refused rpc.DataError
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[rpc.DataError](err); ok {
 		if text, ok := refused.ErrorData().(string); ok {
 			if reason := contract.RevertReason(common.FromHex(text)); reason != "" {
 				return reason

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 	if programs, err = os.MkdirTemp("", "evmtest"); err != nil {
 		panic(err)
 	}
-	defer os.RemoveAll(programs)
+	defer os.RemoveAll(programs) //nolint:errcheck // a temporary directory
 	m.Run()
 }
 

@@ -81,7 +81,7 @@ func Start(rules Rules, tokens ...ethsig.Address) (*Node, error) {
 }
 
 func start(rules Rules, blockGas uint64, tokens []ethsig.Address) (n *Node, err error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}

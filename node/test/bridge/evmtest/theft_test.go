@@ -55,7 +55,7 @@ func newCompromisedChain(t *testing.T) *compromisedChain {
 		}}},
 	}
 	sets, _ := ledger.GenesisSets(g, "eth")
-	h.domain.Contract = h.deploy(batonChain, &sets)
+	h.domain.Contract = h.deploy(&sets)
 	ledger.Bridges(g)[0].Contract = h.domain.Contract
 	h.deposit(ether, 1000)
 	var err error

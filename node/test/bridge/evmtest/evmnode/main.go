@@ -62,8 +62,8 @@ func run(ctx context.Context, listen string, period time.Duration, rules evmtest
 	if err != nil {
 		return err
 	}
-	defer n.Close()
-	l, err := net.Listen("tcp", listen)
+	defer n.Close() //nolint:errcheck // the chain is only in memory
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", listen)
 	if err != nil {
 		return err
 	}
