@@ -123,13 +123,14 @@ func (n *Node) logNoLeader(now core.Instant, c *core.Core) {
 		}
 	}
 	log := n.log.With("id", n.driver.ID(), "unreachable", silent)
+	intact := func(id core.NodeID) bool { return !slices.Contains(lost, string(id)) }
 	switch voters := len(s.Cfg.Voters()); {
 	case voters == 0 && n.clusterExists.Load():
 		log.Warn("no leader: this node has an empty directory, and needs a leader to join the existing cluster; " +
 			"check the logs of the nodes that still have their data")
 	case voters == 0:
 		log.Warn("no leader: bootstrapping requires all expected nodes, with the same peers and key")
-	case voters-len(lost) < s.Cfg.Majority():
+	case !s.Cfg.HasQuorum(intact):
 		log.Error("no leader can be elected any more: too many voters have lost their directories; "+
 			`see "Lost directories" in raftify's README`, "lost_directories", lost)
 	default:

@@ -16,6 +16,7 @@ import (
 
 	"github.com/baton-ha/baton/cmd/validator/internal/signstate"
 	"github.com/baton-ha/baton/config/durable"
+	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
@@ -152,7 +153,7 @@ func noLeaderReason(node *driver.Node) string {
 	case node.Status().Cfg.Version.Ver == 0:
 		return responding + ". This machine has no state yet, so it can only join a cluster that already has a " +
 			"leader (forming a new cluster requires all machines, each with an empty state). " + guide
-	case 2*len(silent) >= len(members):
+	case len(members)-len(silent) < core.Majority(len(members)):
 		return responding + ", which is not a majority. " + guide
 	default:
 		return responding + ", but a machine that has lost its state cannot vote until there is a leader. If no " +

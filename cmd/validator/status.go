@@ -206,7 +206,7 @@ func machinesThatMayStop(machines []machineStatus) int {
 	voters := countMachines(machines, func(m machineStatus) bool { return m.Voter })
 	alive := countMachines(machines, func(m machineStatus) bool { return m.Voter && m.Alive })
 	signing := countMachines(machines, func(m machineStatus) bool { return m.CanSign })
-	return max(0, min(alive-(voters/2+1), signing-1))
+	return max(0, min(alive-core.Majority(voters), signing-1))
 }
 
 func countMachines(machines []machineStatus, match func(machineStatus) bool) (n int) {

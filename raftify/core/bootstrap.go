@@ -66,7 +66,7 @@ func (b *bootstrap) init(c *Core) {
 	ids = slices.Compact(ids)
 	// The initial members must be more than half of the peers. Otherwise the remaining peers could form a second
 	// cluster (R26.1).
-	if c.opt.Expect > len(ids) || 2*c.opt.Expect <= len(ids) {
+	if c.opt.Expect > len(ids) || c.opt.Expect < Majority(len(ids)) {
 		return
 	}
 	ids = ids[:c.opt.Expect]

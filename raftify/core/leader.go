@@ -1,10 +1,8 @@
 package core
 
 import (
-	"cmp"
 	"encoding/binary"
 	"math"
-	"slices"
 	"time"
 )
 
@@ -138,31 +136,30 @@ func (c *Core) protectedLease(ack Message) time.Duration {
 // The leader counts as having acknowledged at now. If too few voters have acknowledged any heartbeat to form a
 // majority, the result is floor, and ok is false.
 func (c *Core) quorumAckTime(now, floor Instant) (at Instant, ok bool) {
-	sent := make([]sentHeartbeat, 0, len(c.hs.Cfg.Members))
-	ever := 0
-	for _, m := range c.hs.Cfg.Members {
-		if !m.Voter {
-			continue
-		}
-		switch a := c.acks[m.ID]; {
-		case m.ID == c.hs.ID:
-			sent = append(sent, sentHeartbeat{math.MaxUint64, now})
-			ever++
-		case a.received:
-			sent = append(sent, sentHeartbeat{a.seq, a.sent})
-			ever++
-		default:
-			sent = append(sent, sentHeartbeat{0, floor})
-		}
-	}
-	// Sort by sequence number instead of by time, because two heartbeats have the same send time if the clock has
+	// Compare sequence numbers instead of times, because two heartbeats have the same send time if the clock has
 	// stopped.
-	slices.SortFunc(sent, func(a, b sentHeartbeat) int { return cmp.Compare(b.seq, a.seq) })
-	maj := len(sent)/2 + 1
-	if len(sent) < maj {
+	seq, ok := c.quorumSeq(math.MaxUint64)
+	if !ok {
 		return floor, false
 	}
-	return sent[maj-1].at, ever >= maj
+	for _, a := range c.acks {
+		if a.seq == seq {
+			return a.sent, true
+		}
+	}
+	return now, true // the leader is a majority by itself
+}
+
+// quorumSeq returns the highest sequence number such that a majority of the voters has acknowledged that heartbeat or a
+// later one. The leader counts as having acknowledged own.
+func (c *Core) quorumSeq(own uint64) (seq uint64, ok bool) {
+	return c.hs.Cfg.QuorumValue(func(id NodeID) (uint64, bool) {
+		if id == c.hs.ID {
+			return own, true
+		}
+		a := c.acks[id]
+		return a.seq, a.received
+	})
 }
 
 // lostQuorum reports whether this leader has gone without acknowledgements from a majority for so long that the voters
@@ -200,7 +197,7 @@ func (c *Core) lease() Lease {
 	}
 	own := c.timing.LeaseDuration()
 	l := Lease{Valid: true, Term: c.hs.Term, Start: c.lastHB, D: own}
-	if c.hs.Cfg.Majority() == 1 {
+	if c.hs.Cfg.isSoleVoter(c.hs.ID) {
 		return l
 	}
 	// The current time is not available here, so pass the time of the last heartbeat instead. That is enough to rank
@@ -243,16 +240,8 @@ func (c *Core) RequestRound(now Instant) (uint64, error) {
 // ackedRound returns the highest sequence number such that a majority of the voters has acknowledged that heartbeat or
 // a later one.
 func (c *Core) ackedRound() uint64 {
-	seqs := []uint64{}
-	for _, id := range c.hs.Cfg.Voters() {
-		if id == c.hs.ID {
-			seqs = append(seqs, c.hbSeq)
-		} else {
-			seqs = append(seqs, c.acks[id].seq)
-		}
-	}
-	slices.SortFunc(seqs, func(a, b uint64) int { return cmp.Compare(b, a) })
-	return seqs[c.hs.Cfg.Majority()-1]
+	seq, _ := c.quorumSeq(c.hbSeq)
+	return seq
 }
 
 // finishReadRounds emits an [EventRound] for the latest round from [Core.RequestRound] that a majority has

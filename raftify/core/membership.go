@@ -287,17 +287,10 @@ func (c *Core) checkSettled() error {
 	//
 	// Without this wait, the voters could grow from {A, B, C} to {A, B, C, D, E} before B and C had heard of either
 	// change. {B, C} and {A, D, E} could then each elect a leader.
-	have := 0
-	for _, id := range c.hs.Cfg.Voters() {
-		a := c.acks[id]
-		acknowledged := a.received && a.cfgKey == c.hs.Cfg.Version
-		if id == c.hs.ID || acknowledged {
-			have++
-		}
-	}
-	if have < c.hs.Cfg.Majority() {
+	stored := func(id NodeID) bool { return id == c.hs.ID || c.acks[id].cfgKey == c.hs.Cfg.Version }
+	if !c.hs.Cfg.HasQuorum(stored) {
 		return fmt.Errorf("%w: only %d of %d voters have stored the current configuration",
-			ErrReconfiguring, have, len(c.hs.Cfg.Voters()))
+			ErrReconfiguring, c.hs.Cfg.CountVoters(stored), len(c.hs.Cfg.Voters()))
 	}
 	// A majority of the current voters must also have all committed data. Data that was committed under an earlier
 	// configuration may be stored on only a minority of them. After one more change, a majority without that data could
@@ -408,13 +401,7 @@ func addLearner(ms []Member, i int, m Member) ([]Member, error) {
 // quorumActive reports whether a majority of the voters in cfg has recently acknowledged a heartbeat. The leader counts
 // itself.
 func (c *Core) quorumActive(now Instant, cfg Configuration) bool {
-	n := 0
-	for _, id := range cfg.Voters() {
-		if id == c.hs.ID || c.recentlyAcked(now, id) {
-			n++
-		}
-	}
-	return n >= cfg.Majority()
+	return cfg.HasQuorum(func(id NodeID) bool { return id == c.hs.ID || c.recentlyAcked(now, id) })
 }
 
 // recentlyAcked reports whether a member has acknowledged a heartbeat that was sent within the last election timeout.

@@ -64,27 +64,19 @@ func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error 
 	// does not count towards the remaining majority. It does count if the voter being removed is outdated too, because
 	// removing that voter makes nothing worse.
 	outdatedCounts := c.hook.Outdated(id)
-	n := 0
-	for _, v := range next.Voters() {
-		if v == c.hs.ID {
-			n++
-			continue
-		}
-		answered := c.acks[v].received && c.acks[v].seq >= a.seq
-		if answered && (outdatedCounts || !c.hook.Outdated(v)) {
-			n++
-		}
+	confirmed := func(v NodeID) bool {
+		return v == c.hs.ID || c.acks[v].seq >= a.seq && (outdatedCounts || !c.hook.Outdated(v))
 	}
 	switch {
-	case n >= next.Majority():
+	case next.HasQuorum(confirmed):
 		delete(c.mem.removals, id)
 		return nil
 	case now.SinceMin(a.at) > c.timing.MinElection:
 		delete(c.mem.removals, id)
 		return ErrUnsafe
 	}
-	return fmt.Errorf(
-		"%w: %d of the %d remaining voters have responded so far", ErrReconfiguring, n, len(next.Voters()))
+	return fmt.Errorf("%w: %d of the %d remaining voters have responded so far",
+		ErrReconfiguring, next.CountVoters(confirmed), len(next.Voters()))
 }
 
 // finishLeaves demotes a voter that has asked to leave, once a majority of the remaining voters has acknowledged a

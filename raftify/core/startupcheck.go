@@ -70,7 +70,7 @@ func (c *Core) beginStartupCheck(now Instant) {
 		return
 	}
 	c.startupCheck = startupCheck{on: true, start: now, responded: map[NodeID]bool{}}
-	if c.isVoter() && c.hs.Cfg.Majority() == 1 { // a sole voter needs no other member, so its wait starts now
+	if c.isVoter() && c.hs.Cfg.isSoleVoter(c.hs.ID) { // a sole voter needs no other member, so its wait starts now
 		c.beginColdStart(now)
 	}
 }

@@ -153,17 +153,6 @@ func (c Configuration) Voters() []NodeID {
 	return out
 }
 
-// Majority returns the smallest number of voters that is more than half of them.
-func (c Configuration) Majority() int {
-	n := 0
-	for _, m := range c.Members {
-		if m.Voter {
-			n++
-		}
-	}
-	return n/2 + 1
-}
-
 // Hash returns the SHA-256 of the members and the admissions. The hash of a cluster's first configuration becomes its
 // [ClusterID].
 func (c Configuration) Hash() ClusterID {

@@ -79,7 +79,8 @@ func (c *Core) preVoteInterval(now Instant) time.Duration {
 // maybeStartElection starts the real election once a majority has granted the pre-vote, unless this node is waiting for
 // another candidate (see [Core.yieldToSmallerID]).
 func (c *Core) maybeStartElection(now Instant) {
-	if len(c.grants) >= c.hs.Cfg.Majority() && c.yieldTimer.expired(now) {
+	granted := func(id NodeID) bool { return c.grants[id] }
+	if c.hs.Cfg.HasQuorum(granted) && c.yieldTimer.expired(now) {
 		c.campaign(now, 0)
 	}
 }
@@ -373,7 +374,11 @@ func (c *Core) voteReports() []Report {
 //  3. [Hook.TakeoverDurable] reports that the relabelled configuration is durable.
 //  4. The application issues [CmdTakeoverDone]. Only then does the node act as the leader.
 func (c *Core) maybeBecomeLeader(now Instant) {
-	if len(c.votes) < c.hs.Cfg.Majority() {
+	voted := func(id NodeID) bool {
+		_, ok := c.votes[id]
+		return ok
+	}
+	if !c.hs.Cfg.HasQuorum(voted) {
 		return
 	}
 	votes := c.votes

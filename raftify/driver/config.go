@@ -198,7 +198,7 @@ func (c *Config) checkMembers(stored core.Configuration) error {
 			known++
 		}
 	}
-	if !c.ListedOnly || stored.Version.Ver == 0 || 2*known > len(c.peers()) {
+	if !c.ListedOnly || stored.Version.Ver == 0 || known >= core.Majority(len(c.peers())) {
 		return nil
 	}
 	return fmt.Errorf("%w: the stored membership contains only %d of the %d configured peers, so the other nodes "+

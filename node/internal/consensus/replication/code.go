@@ -94,7 +94,7 @@ type Election interface {
 // With only a bare majority, one failed voter would also leave the cluster stuck. The leader therefore waits briefly if
 // some voters may lack the new version and a promotion or demotion is pending.
 func (c *Chain) MayActivate(e Election) bool {
-	if !c.awaitsActivation() || c.countUpgradedVoters() < c.status.DurableCfg.Majority() {
+	if !c.awaitsActivation() || !c.status.DurableCfg.HasQuorum(c.isUpgraded) {
 		return false
 	}
 	return !c.AwaitsVoters() || !c.votersChanging(e)
@@ -107,28 +107,23 @@ func (c *Chain) AwaitsVoters() bool {
 	if !c.awaitsActivation() {
 		return false
 	}
-	have, cfg := c.countUpgradedVoters(), c.status.DurableCfg
-	if have < cfg.Majority() {
+	cfg := c.status.DurableCfg
+	if !cfg.HasQuorum(c.isUpgraded) {
 		return true
 	}
 	// A majority is enough to continue, so wait only a limited time for the remaining voters.
-	return have < len(cfg.Voters()) && c.now.SinceMin(c.lastCommit) < allVotersTimeouts*c.opt.MinElection
+	all := cfg.CountVoters(c.isUpgraded) == len(cfg.Voters())
+	return !all && c.now.SinceMin(c.lastCommit) < allVotersTimeouts*c.opt.MinElection
 }
 
 // awaitsActivation reports whether this node is the leader and its next block would start a new application version:
 // the tip is the last block of the old version, and is committed.
 func (c *Chain) awaitsActivation() bool { return c.leading && c.atVersionSwitch() && c.commit == c.tip }
 
-// countUpgradedVoters counts the voters that are known to store the tip and to support the application version of the
-// next block.
-func (c *Chain) countUpgradedVoters() (have int) {
-	for _, id := range c.status.DurableCfg.Voters() {
-		selfWithCode := id == c.opt.ID && !c.lacksVersionAfter(c.tip.Hash)
-		if selfWithCode || c.TransferReady(id) {
-			have++
-		}
-	}
-	return have
+// isUpgraded reports whether a member is known to store the tip and to support the application version of the next
+// block.
+func (c *Chain) isUpgraded(id core.NodeID) bool {
+	return id == c.opt.ID && !c.lacksVersionAfter(c.tip.Hash) || c.TransferReady(id)
 }
 
 // votersChanging reports whether the set of voters is about to change.

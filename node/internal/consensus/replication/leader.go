@@ -1,8 +1,7 @@
 package replication
 
 import (
-	"cmp"
-	"slices"
+	"math"
 	"time"
 
 	"github.com/baton-ha/baton/blockstore/block"
@@ -265,23 +264,7 @@ func (c *Chain) maybeCommit() {
 // still being written. No other node has received that configuration yet, so a crash would erase it, and the next
 // election would use the previous set of voters (R10).
 func (c *Chain) quorumAckedHeight() (block.Height, bool) {
-	voters := c.status.DurableCfg.Voters()
-	heights := make([]block.Height, 0, len(voters))
-	acked := 0
-	for _, id := range voters {
-		h, some := c.ackedHeight(id)
-		if some {
-			acked++
-		}
-		heights = append(heights, h)
-	}
-	maj := c.status.DurableCfg.Majority()
-	if acked < maj {
-		return 0, false
-	}
-	// With the heights in descending order, the first maj voters have all acknowledged at least heights[maj-1].
-	slices.SortFunc(heights, func(a, b block.Height) int { return cmp.Compare(b, a) })
-	return heights[maj-1], true
+	return c.status.DurableCfg.QuorumValue(c.ackedHeight)
 }
 
 // ackedHeight returns the height that a voter has acknowledged in this term. It returns false if there is none.
@@ -353,23 +336,19 @@ func (c *Chain) stepNack(m Message) {
 		c.nacks[m.From] = m.Ref
 		c.alarm("%s cannot reproduce block %v of this leader", m.From, m.Ref)
 	}
-	voters := c.status.Cfg.Voters()
-	var hs []block.Height
-	for _, id := range voters {
-		if r, ok := c.nacks[id]; ok {
-			hs = append(hs, r.Height)
+	// A follower that refuses a block also acknowledges no later block. h is the lowest height that cannot be
+	// committed, because every majority includes a voter that has refused a block at or below it.
+	const never = block.Height(math.MaxUint64)
+	h, _ := c.status.Cfg.QuorumValue(func(id core.NodeID) (block.Height, bool) {
+		if r, refuses := c.nacks[id]; refuses {
+			return r.Height, true
 		}
-	}
-	// spare is the number of voters that a majority can do without, for example 2 out of 5. A follower that refuses a
-	// block also acknowledges no later block, so a height cannot be committed once more than spare voters have refused
-	// a block at or below it. h is the lowest such height.
-	spare := len(voters) - c.status.Cfg.Majority()
-	if len(hs) <= spare {
+		return never, true
+	})
+	if h == never {
 		return
 	}
-	slices.Sort(hs)
-	h := hs[spare]
-	for _, id := range voters {
+	for _, id := range c.status.Cfg.Voters() {
 		if acked, ok := c.ackedHeight(id); id != c.opt.ID && ok && acked >= h {
 			// Another voter computed the same state root as the leader, so a fault on the leader's machine does not
 			// explain the mismatch. The application is probably nondeterministic. Keep the block, because only an

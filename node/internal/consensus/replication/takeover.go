@@ -1,6 +1,10 @@
 package replication
 
-import "github.com/baton-ha/baton/raftify/core"
+import (
+	"slices"
+
+	"github.com/baton-ha/baton/raftify/core"
+)
 
 // This file implements the takeover: the steps between winning an election and proposing the first block (R6).
 //
@@ -127,7 +131,7 @@ func (c *Chain) chooseBestChain() {
 	usable, available := c.selectBestPosition(ignored)
 	// While the best chain cannot be fetched and the other votes still form a majority, fall back to the next best
 	// chain.
-	for !available && usable > 0 && c.countVotesExcluding(ignored, c.best.Tip) >= c.status.Cfg.Majority() {
+	for !available && usable > 0 && c.hasUsableQuorum(ignored, c.best.Tip) {
 		ignored[c.best.Tip] = true
 		if t.unfetchable[c.best.Tip] {
 			c.emitEvent(Event{Kind: EventVoterChainSkipped, Ref: c.best.Tip})
@@ -136,7 +140,7 @@ func (c *Chain) chooseBestChain() {
 	}
 	t.incomplete = !available && usable > 0
 	switch {
-	case usable >= c.status.Cfg.Majority():
+	case c.hasUsableQuorum(ignored):
 		t.awaitingVotes = false
 		if t.incomplete && len(c.votes) < len(c.status.Cfg.Voters()) {
 			// The chosen chain is hard to fetch, but keep it, because its blocks may still arrive. Also ask for the
@@ -218,16 +222,15 @@ func (c *Chain) isFetchingBestChain() bool {
 	return c.fetching != 0 || c.fetchWait
 }
 
-// countVotesExcluding returns how many votes would remain usable (see [Chain.selectBestPosition]) if tip were added to
-// ignored.
-func (c *Chain) countVotesExcluding(ignored map[Ref]bool, tip Ref) int {
-	n := 0
-	for _, v := range c.votes {
-		if r := v.position.Tip; !c.takeover.notReproducible[r] && !ignored[r] && r != tip {
-			n++
-		}
-	}
-	return n
+// hasUsableQuorum reports whether the usable votes (see [Chain.selectBestPosition]) form a majority, even without the
+// votes that report one of the tips in except.
+func (c *Chain) hasUsableQuorum(ignored map[Ref]bool, except ...Ref) bool {
+	return c.status.Cfg.HasQuorum(func(id core.NodeID) bool {
+		return slices.ContainsFunc(c.votes, func(v receivedVote) bool {
+			r := v.position.Tip
+			return v.from == id && !c.takeover.notReproducible[r] && !ignored[r] && !slices.Contains(except, r)
+		})
+	})
 }
 
 // The reasons that an election winner gives for stepping down when it cannot catch up with its voters.
