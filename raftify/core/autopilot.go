@@ -50,7 +50,7 @@ func (c *Core) tickMembers(now Instant) {
 // isCaughtUp reports whether a learner is responding to heartbeats, has stored the current member list, and has nearly
 // all of this leader's data.
 func (c *Core) isCaughtUp(now Instant, id NodeID) bool {
-	return c.recentlyAcked(now, id) && c.acks[id].cfgKey.Compare(c.mem.since) >= 0 && c.hook.CaughtUp(id)
+	return c.tracker.recentlyAcked(now, id) && c.tracker.ack(id).cfgKey.Compare(c.mem.since) >= 0 && c.hook.CaughtUp(id)
 }
 
 // recordCaughtUp records the time at which each learner caught up, and clears it if the learner falls behind again.
@@ -103,7 +103,7 @@ func (c *Core) PendingVotes(now Instant) (ids []NodeID) {
 		return nil
 	}
 	for _, m := range c.hs.Cfg.Members {
-		if !m.Voter && c.recentlyAcked(now, m.ID) && c.shouldPromote(m.ID) {
+		if !m.Voter && c.tracker.recentlyAcked(now, m.ID) && c.shouldPromote(m.ID) {
 			ids = append(ids, m.ID)
 		}
 	}
@@ -125,7 +125,7 @@ func (c *Core) shouldPromote(id NodeID) bool {
 	// An admitted member ([AdmissionMember]) is promoted even if there are already [Membership.MaxVoters] voters.
 	hasRoom := admission.State == AdmissionMember || len(c.hs.Cfg.Voters()) < c.opt.Membership.MaxVoters
 	// Do not undo a demotion that an operator or the node itself has requested (R16).
-	keptOut := admission.State == AdmissionNoVote || c.acks[id].fitness == Leaving
+	keptOut := admission.State == AdmissionNoVote || c.tracker.ack(id).fitness == Leaving
 	return hasRoom && !keptOut
 }
 
@@ -166,7 +166,7 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 		return ""
 	}
 	return slices.MinFunc(silent, func(a, b NodeID) int {
-		return cmp.Or(cmp.Compare(c.timeSinceAck(now, b), c.timeSinceAck(now, a)), cmp.Compare(a, b))
+		return cmp.Or(cmp.Compare(c.tracker.timeSinceAck(now, b), c.tracker.timeSinceAck(now, a)), cmp.Compare(a, b))
 	})
 }
 
@@ -175,7 +175,7 @@ func (c *Core) voterToDemote(now Instant) NodeID {
 // voter may be down (R16).
 func (c *Core) isSilent(now Instant, id NodeID) bool {
 	k := c.opt.Membership.DemoteAfter
-	if k <= 0 || c.timeSinceAck(now, id) < k {
+	if k <= 0 || c.tracker.timeSinceAck(now, id) < k {
 		return false
 	}
 	// The voter has stopped acknowledging heartbeats. Check that it has not sent any other messages either, to this
@@ -187,10 +187,10 @@ func (c *Core) isSilent(now Instant, id NodeID) bool {
 // voter that does not track reachability is assumed to reach it, so that nobody is demoted in case of doubt.
 func (c *Core) reachedByVoter(now Instant, id NodeID) bool {
 	for _, v := range c.hs.Cfg.Voters() {
-		if v == id || v == c.hs.ID || !c.recentlyAcked(now, v) {
+		if v == id || v == c.hs.ID || !c.tracker.recentlyAcked(now, v) {
 			continue
 		}
-		if a := c.acks[v]; !a.reachableKnown || slices.Contains(a.reachable, id) {
+		if a := c.tracker.ack(v); !a.reachableKnown || slices.Contains(a.reachable, id) {
 			return true
 		}
 	}

@@ -131,7 +131,7 @@ func (c *Core) transferIfUnfit(now Instant) {
 		}
 	}
 	to := c.bestTransferTarget(now)
-	if to == "" || c.acks[to].fitness >= c.fitness {
+	if to == "" || c.tracker.ack(to).fitness >= c.fitness {
 		return
 	}
 	// A transfer pauses proposals, so start one only if it is likely to succeed. Normally it is enough for the target

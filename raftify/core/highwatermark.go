@@ -191,7 +191,8 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		}
 		m.refused = s.run()
 		c.seen[s.ID] = m
-		c.dropAcks(s.ID)
+		c.tracker.forgetConfig(s.ID)
+		c.hook.Forget(s.ID)
 		c.emitEvent(Event{
 			Kind: EventAlarm, Peer: s.ID, Seq: s.Boot,
 			Detail: fmt.Sprintf("ignoring %s, whose data directory is a stale copy and must be replaced: %s",
@@ -212,17 +213,6 @@ func (c *Core) checkRun(s HighWaterMark) error {
 		c.seen[s.ID] = m
 	}
 	return nil
-}
-
-// dropAcks forgets which configuration and data a member has acknowledged, because its restored data directory may no
-// longer contain them. The time of its last heartbeat acknowledgement is kept for the lease. That is safe, because
-// every node refuses votes for a while after it starts, regardless of what its directory contains.
-func (c *Core) dropAcks(id NodeID) {
-	if a, ok := c.acks[id]; ok {
-		a.cfgKey = ConfigVersion{}
-		c.acks[id] = a
-	}
-	c.hook.Forget(id)
 }
 
 // Acknowledged checks a member's acknowledgement of the application's data up to pos. Call it after [Core.Admit] has

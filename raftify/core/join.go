@@ -143,7 +143,7 @@ func (c *Core) recordJoin(now Instant, m Message) uint64 {
 	// A request with a member's id but a new data directory usually means that the member has lost its disk. But if the
 	// existing member has acknowledged a heartbeat since the first such request, two machines are running with the same
 	// id.
-	if known && had.Inc != m.Inc && c.timeSinceAck(now, m.From) < now.SinceMin(j.since) {
+	if known && had.Inc != m.Inc && c.tracker.timeSinceAck(now, m.From) < now.SinceMin(j.since) {
 		c.emitEvent(Event{Kind: EventAlarm, Peer: m.From, Detail: fmt.Sprintf("two nodes are configured as %s: stop "+
 			"the machine at %s, which is asking to join while the member at %s is still responding",
 			m.From, m.Addr, had.Addr)})
@@ -215,7 +215,7 @@ func (c *Core) processNextJoin(now Instant, onlyMoves bool) bool {
 			}
 		case onlyMoves:
 			// Only address updates are allowed, so skip the cases below, which add or demote a member.
-		case known && c.timeSinceAck(now, id) < 4*c.timing.MinElection:
+		case known && c.tracker.timeSinceAck(now, id) < 4*c.timing.MinElection:
 			// The existing member with this id has acknowledged a heartbeat recently, so it is alive and must not be
 			// replaced.
 		case known && m.Voter:

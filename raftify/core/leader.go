@@ -1,16 +1,12 @@
 package core
 
-import (
-	"encoding/binary"
-	"math"
-	"time"
-)
+import "time"
 
 // tickLeader sends heartbeats when they are due, and steps down if this leader can no longer do its job.
 func (c *Core) tickLeader(now Instant) {
 	// A leader that cannot reach a majority cannot commit anything, and the other nodes may be electing a successor.
 	// Step down, so that clients and the application stop relying on this node (R18).
-	lost := c.lostQuorum(now)
+	lost := c.tracker.lostQuorum(now, c.hs.Cfg)
 	if lost && !c.inStallGrace(now) {
 		c.stepDown(now, "lost quorum: a majority is not acknowledging heartbeats", 0)
 		return
@@ -46,23 +42,15 @@ func (c *Core) tickLeader(now Instant) {
 		c.resend = now
 		c.requestVotes()
 	}
-	if now.SinceMax(c.lastHB) >= c.timing.Heartbeat {
+	if now.SinceMax(c.tracker.lastSent) >= c.timing.Heartbeat {
 		c.broadcastHeartbeat(now)
 	}
 	c.transferIfUnfit(now)
 }
 
-// broadcastHeartbeat sends a heartbeat to every other member, and records the send time. The lease is measured from the
-// send time, because no voter can have received the heartbeat earlier than that (R21).
+// broadcastHeartbeat sends a heartbeat to every other member.
 func (c *Core) broadcastHeartbeat(now Instant) {
-	c.hbSeq++
-	c.lastHB = now
-	c.sent = append(c.sent, sentHeartbeat{c.hbSeq, now})
-	// Forget old heartbeats. Even if one were still acknowledged, it would be too old to renew the lease or to keep
-	// this leader from stepping down.
-	for len(c.sent) > 1 && now.SinceMin(c.sent[0].at) > 2*c.timing.MinElection {
-		c.sent = c.sent[1:]
-	}
+	seq := c.tracker.recordHeartbeat(now)
 	// Send the durable configuration, even if a newer one is being written. The application uses the durable
 	// configuration to decide which voters count towards a commit, so no other node may receive a newer one yet (R10,
 	// R14).
@@ -72,10 +60,10 @@ func (c *Core) broadcastHeartbeat(now Instant) {
 		if m.ID == c.hs.ID {
 			continue
 		}
-		hb := Message{Type: MsgHB, Seq: c.hbSeq, Attachment: att}
+		hb := Message{Type: MsgHB, Seq: seq, Attachment: att}
 		// Omit the configuration if the member has acknowledged this version and is still responding. A large
 		// configuration takes several packets, and losing any of them would delay the heartbeat.
-		if c.acks[m.ID].cfgKey != cfg.Version || !c.recentlyAcked(now, m.ID) {
+		if c.tracker.ack(m.ID).cfgKey != cfg.Version || !c.tracker.recentlyAcked(now, m.ID) {
 			hb.Cfg = &cfg
 		}
 		c.send(m.ID, hb)
@@ -88,102 +76,17 @@ func (c *Core) broadcastHeartbeat(now Instant) {
 // stepHeartbeatAck records a member's acknowledgement of a heartbeat. The leader uses these records to check its
 // quorum, renew its lease, confirm reads and decide when it may change the configuration.
 func (c *Core) stepHeartbeatAck(now Instant, m Message) {
-	if c.role != RoleLeader {
+	if c.role != RoleLeader || !c.tracker.recordAck(m) {
 		return
-	}
-	// Ignore the acknowledgement if the heartbeat's send time is unknown, because the heartbeat is too old or was not
-	// sent in this term.
-	if len(c.sent) == 0 || m.Seq < c.sent[0].seq || m.Seq > c.hbSeq {
-		return
-	}
-	// Acknowledgements can arrive out of order, so keep only the latest. Accept a second acknowledgement of the same
-	// heartbeat only if it reports a newer configuration (see [Core.ackHeartbeat]).
-	a := c.acks[m.From]
-	older := m.Seq < a.seq
-	repeated := m.Seq == a.seq && m.CfgVersion.Compare(a.cfgKey) <= 0
-	if a.received && (older || repeated) {
-		return
-	}
-	c.acks[m.From] = ackState{
-		received:       true,
-		sent:           c.sent[m.Seq-c.sent[0].seq].at,
-		seq:            m.Seq,
-		cfgKey:         m.CfgVersion,
-		reachableKnown: m.OK,
-		reachable:      m.Reachable,
-		fitness:        m.Fitness,
-		lease:          c.protectedLease(m),
 	}
 	c.finishReadRounds()
 	c.finishLeaves(now)
 }
 
-// protectedLease returns the longest lease that is safe with the timing settings of the member that sent ack. If its
-// timeouts are shorter than the leader's, the member becomes willing to vote for another node sooner (R21). If ack
-// contains no duration, the member is assumed to use the leader's settings.
-func (c *Core) protectedLease(ack Message) time.Duration {
-	if len(ack.Attachment) != 8 {
-		return c.timing.LeaseDuration()
-	}
-	return max(time.Duration(binary.BigEndian.Uint64(ack.Attachment)), 0)
-}
-
-// quorumAckTime returns the quorum time: the latest time such that a majority of the voters has acknowledged a
-// heartbeat sent at or after it. For example, suppose that there are three voters, and the two followers have
-// acknowledged heartbeats sent at times 10 and 30. The leader and the second follower form a majority, so the quorum
-// time is 30.
+// lease returns the period during which no other node can become the leader (R21). See [ackTracker.lease].
 //
-// The leader counts as having acknowledged at now. If too few voters have acknowledged any heartbeat to form a
-// majority, the result is floor, and ok is false.
-func (c *Core) quorumAckTime(now, floor Instant) (at Instant, ok bool) {
-	// Compare sequence numbers instead of times, because two heartbeats have the same send time if the clock has
-	// stopped.
-	seq, ok := c.quorumSeq(math.MaxUint64)
-	if !ok {
-		return floor, false
-	}
-	for _, a := range c.acks {
-		if a.seq == seq {
-			return a.sent, true
-		}
-	}
-	return now, true // the leader is a majority by itself
-}
-
-// quorumSeq returns the highest sequence number such that a majority of the voters has acknowledged that heartbeat or a
-// later one. The leader counts as having acknowledged own.
-func (c *Core) quorumSeq(own uint64) (seq uint64, ok bool) {
-	return c.hs.Cfg.QuorumValue(func(id NodeID) (uint64, bool) {
-		if id == c.hs.ID {
-			return own, true
-		}
-		a := c.acks[id]
-		return a.seq, a.received
-	})
-}
-
-// lostQuorum reports whether this leader has gone without acknowledgements from a majority for so long that the voters
-// are about to start an election. The limit is slightly shorter than their election timeout, so that the leader steps
-// down first (R18).
-func (c *Core) lostQuorum(now Instant) bool {
-	at, ever := c.quorumAckTime(now, c.electedAt)
-	limit := c.timing.QuorumTimeout()
-	if !ever {
-		// No majority has acknowledged a heartbeat yet, so the time is measured from the election. The leader holds no
-		// lease in this state, so the limit needs no margin for clock drift.
-		limit = c.timing.MinElection
-	}
-	return now.SinceMax(at) > limit
-}
-
-// lease returns the period during which no other node can become the leader (R21).
-//
-// The period starts at the time that [Core.quorumAckTime] returns. A majority of the voters received a heartbeat at or
-// after that time, and each of them refuses votes for at least [Timing.Lease] afterwards. A successor needs a vote from
-// one of them, so it cannot be elected any sooner.
-//
-// A voter may vote earlier in three cases, but in each of them the lease is no longer in use: this process has exited,
-// this node is transferring its leadership, or this node has stepped down and is campaigning again.
+// A voter may vote during that period in three cases, but in each of them the lease is no longer in use: this process
+// has exited, this node is transferring its leadership, or this node has stepped down and is campaigning again.
 func (c *Core) lease() Lease {
 	// A new leader has no lease until it has adopted its voters' latest data, because it may lack committed data before
 	// that.
@@ -195,31 +98,7 @@ func (c *Core) lease() Lease {
 	if c.leaseRevoked {
 		return Lease{}
 	}
-	own := c.timing.LeaseDuration()
-	l := Lease{Valid: true, Term: c.hs.Term, Start: c.lastHB, D: own}
-	if c.hs.Cfg.isSoleVoter(c.hs.ID) {
-		return l
-	}
-	// The current time is not available here, so pass the time of the last heartbeat instead. That is enough to rank
-	// the leader as the voter with the most recent acknowledgement.
-	at, ok := c.quorumAckTime(c.lastHB, c.electedAt)
-	if !ok {
-		// There is no lease until a majority has acknowledged a heartbeat. Winning the election is not enough, because
-		// a voter that has granted a vote may vote again in a later term immediately. Only a heartbeat makes it refuse
-		// votes for a while.
-		return Lease{}
-	}
-	l.Start = at
-	// A voter with shorter timeouts becomes willing to vote again sooner, so shorten the lease to what that voter
-	// allows. Consider only the voters that the lease may depend on: those that have acknowledged the heartbeat at
-	// which it starts, or a later one.
-	for id, a := range c.acks {
-		shorter := a.lease < min(l.D, own)
-		if shorter && c.hs.Cfg.IsVoter(id) && a.seq >= c.ackedRound() {
-			l.D = a.lease
-		}
-	}
-	return l
+	return c.tracker.lease(c.hs.Term, c.hs.Cfg)
 }
 
 // RequestRound sends a round of heartbeats to confirm a linearizable read, and returns the round's number. Once a
@@ -232,31 +111,15 @@ func (c *Core) RequestRound(now Instant) (uint64, error) {
 	if !c.isActiveLeader() {
 		return 0, ErrNotLeader
 	}
-	c.readRounds = append(c.readRounds, c.hbSeq+1)
+	round := c.tracker.addReadRound()
 	c.broadcastHeartbeat(now)
-	return c.hbSeq, nil
-}
-
-// ackedRound returns the highest sequence number such that a majority of the voters has acknowledged that heartbeat or
-// a later one.
-func (c *Core) ackedRound() uint64 {
-	seq, _ := c.quorumSeq(c.hbSeq)
-	return seq
+	return round, nil
 }
 
 // finishReadRounds emits an [EventRound] for the latest round from [Core.RequestRound] that a majority has
 // acknowledged. One event is enough, because it also confirms all earlier rounds.
 func (c *Core) finishReadRounds() {
-	if len(c.readRounds) == 0 {
-		return
-	}
-	reached := c.ackedRound()
-	done := uint64(0)
-	for len(c.readRounds) > 0 && c.readRounds[0] <= reached {
-		done = c.readRounds[0]
-		c.readRounds = c.readRounds[1:]
-	}
-	if done > 0 {
+	if done := c.tracker.takeConfirmedRound(c.hs.Cfg); done > 0 {
 		c.emitEvent(Event{Kind: EventRound, Seq: done})
 	}
 }
@@ -284,10 +147,10 @@ func (c *Core) Transfer(now Instant, to NodeID) error {
 	if to == c.hs.ID || !c.hs.Cfg.IsVoter(to) {
 		return ErrNotVoter
 	}
-	if !c.recentlyAcked(now, to) {
+	if !c.tracker.recentlyAcked(now, to) {
 		return ErrUnreachable
 	}
-	fitness := c.acks[to].fitness
+	fitness := c.tracker.ack(to).fitness
 	if named && fitness != Fit && fitness >= c.fitness {
 		return ErrUnfit
 	}
@@ -308,10 +171,10 @@ func (c *Core) bestTransferTarget(now Instant) NodeID {
 	bestFitness := Leaving
 	var bestSeq uint64
 	for _, id := range c.hs.Cfg.Voters() {
-		if id == c.hs.ID || !c.recentlyAcked(now, id) {
+		if id == c.hs.ID || !c.tracker.recentlyAcked(now, id) {
 			continue
 		}
-		a := c.acks[id]
+		a := c.tracker.ack(id)
 		ready := c.hook.TransferReady(id)
 		var better bool
 		switch {
@@ -342,7 +205,7 @@ func (c *Core) advanceTransfer(now Instant) {
 		}
 		// Wait until the target has stored the current configuration, because voters refuse a candidate with an older
 		// one (R5).
-		if c.acks[t.to].cfgKey.Ver != c.hs.Cfg.Version.Ver {
+		if c.tracker.ack(t.to).cfgKey.Ver != c.hs.Cfg.Version.Ver {
 			return
 		}
 		// Give up the lease before telling the target to campaign, because the voters will elect it without waiting for
@@ -362,6 +225,6 @@ func (c *Core) advanceTransfer(now Instant) {
 // LastHeard returns how long ago this leader sent the latest heartbeat that the member id has acknowledged. ok is false
 // if the member has not acknowledged any.
 func (c *Core) LastHeard(now Instant, id NodeID) (d time.Duration, ok bool) {
-	a := c.acks[id]
+	a := c.tracker.ack(id)
 	return now.SinceMax(a.sent), a.received
 }

@@ -76,7 +76,7 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 		//
 		// A majority must have stored the configuration, or a new leader could undo the demotion. The member must also
 		// have reported [Leaving], or it would be promoted again automatically.
-		if c.acks[m.From].fitness == Leaving && c.Settled(now) == nil {
+		if c.tracker.ack(m.From).fitness == Leaving && c.Settled(now) == nil {
 			c.sendWhenDurable(m.From, Message{Type: MsgLeaveResp, OK: true}, false)
 		}
 		return nil
@@ -90,7 +90,7 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 		// Refuse only if no learner is about to be promoted. In a rolling restart, the previously restarted node will
 		// soon be a voter again, and the request can succeed then. A newly elected leader does not refuse either,
 		// because it may not have heard from the learners yet.
-		if !c.promotionIsDue(now) && now.SinceMin(c.electedAt) >= c.timing.MinElection {
+		if !c.promotionIsDue(now) && now.SinceMin(c.tracker.electedAt) >= c.timing.MinElection {
 			c.sendWhenDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveSingleVoter}, false)
 		}
 		return nil

@@ -250,7 +250,7 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 	next.Register = c.hs.Cfg.Register
 	// Refuse the change unless a majority of the new voters is responding. The new configuration takes effect without
 	// being committed, so the cluster would otherwise stop, and could not even undo the change.
-	if !c.quorumActive(now, next) {
+	if !c.tracker.quorumActive(now, next) {
 		return ErrUnsafe
 	}
 	c.installConfig(now, next, ch)
@@ -287,7 +287,7 @@ func (c *Core) checkSettled() error {
 	//
 	// Without this wait, the voters could grow from {A, B, C} to {A, B, C, D, E} before B and C had heard of either
 	// change. {B, C} and {A, D, E} could then each elect a leader.
-	stored := func(id NodeID) bool { return id == c.hs.ID || c.acks[id].cfgKey == c.hs.Cfg.Version }
+	stored := func(id NodeID) bool { return id == c.hs.ID || c.tracker.ack(id).cfgKey == c.hs.Cfg.Version }
 	if !c.hs.Cfg.HasQuorum(stored) {
 		return fmt.Errorf("%w: only %d of %d voters have stored the current configuration",
 			ErrReconfiguring, c.hs.Cfg.CountVoters(stored), len(c.hs.Cfg.Voters()))
@@ -398,27 +398,6 @@ func addLearner(ms []Member, i int, m Member) ([]Member, error) {
 	return ms, nil
 }
 
-// quorumActive reports whether a majority of the voters in cfg has recently acknowledged a heartbeat. The leader counts
-// itself.
-func (c *Core) quorumActive(now Instant, cfg Configuration) bool {
-	return cfg.HasQuorum(func(id NodeID) bool { return id == c.hs.ID || c.recentlyAcked(now, id) })
-}
-
-// recentlyAcked reports whether a member has acknowledged a heartbeat that was sent within the last election timeout.
-func (c *Core) recentlyAcked(now Instant, id NodeID) bool {
-	a := c.acks[id]
-	return a.received && now.SinceMax(a.sent) <= c.timing.MinElection
-}
-
-// timeSinceAck returns the age of the latest heartbeat that a member has acknowledged. If the member has not
-// acknowledged any, it returns the time since this leader was elected.
-func (c *Core) timeSinceAck(now Instant, id NodeID) time.Duration {
-	if a := c.acks[id]; a.received {
-		return now.SinceMin(a.sent)
-	}
-	return now.SinceMin(c.electedAt)
-}
-
 // installConfig makes next the leader's configuration, and schedules its write. As in Raft, a configuration does not
 // have to be committed before it takes effect.
 //
@@ -438,7 +417,7 @@ func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 	if ch.Kind == ChangeAdd || ch.Kind == ChangeRemove {
 		// Discard the acknowledgements of the member that was removed or replaced, so that a node with the same id and
 		// an empty data directory does not inherit them.
-		delete(c.acks, id)
+		c.tracker.forget(id)
 	}
 	// The change completes any join request from the affected node, unless it is a demotion. A demotion is only the
 	// first step in replacing a voter that has lost its disk, so the request is still needed. See

@@ -291,10 +291,8 @@ func (c *Core) Clone(h Hook) *Core {
 	d.seen = maps.Clone(c.seen)
 	d.grants = maps.Clone(c.grants)
 	d.votes = maps.Clone(c.votes)
-	d.acks = maps.Clone(c.acks)
 	d.exitedRuns = maps.Clone(c.exitedRuns)
-	d.sent = slices.Clone(c.sent)
-	d.readRounds = slices.Clone(c.readRounds)
+	d.tracker = c.tracker.clone()
 	if c.transfer != nil {
 		t := *c.transfer
 		d.transfer = &t

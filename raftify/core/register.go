@@ -150,7 +150,7 @@ func (c *Core) addRegisterRequest(from NodeID, seq uint64, body []byte) {
 	}
 	if len(c.register.requests) < maxRegisterRequests {
 		c.register.requests = append(c.register.requests,
-			registerRequest{from: from, seq: seq, round: c.hbSeq + 1, body: body})
+			registerRequest{from: from, seq: seq, round: c.tracker.nextRound(), body: body})
 	}
 }
 
@@ -182,10 +182,10 @@ func (c *Core) advanceRegister(now Instant) {
 	for _, r := range reads {
 		// Before responding, wait for a majority to acknowledge a heartbeat that was sent after the request arrived.
 		// This proves that no newer leader had been elected by then, which could have decided a different value.
-		if c.hbSeq < r.round {
+		if r.round == c.tracker.nextRound() {
 			c.broadcastHeartbeat(now)
 		}
-		if c.ackedRound() >= r.round {
+		if c.tracker.ackedRound(c.hs.Cfg) >= r.round {
 			c.sendRegisterResult(r, value)
 		} else {
 			c.register.requests = append(c.register.requests, r)

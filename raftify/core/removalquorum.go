@@ -53,10 +53,10 @@ func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error 
 	// Send a fresh heartbeat if this is a new request. Also do so if an earlier request was abandoned, because its
 	// acknowledgements no longer show that the voters are alive.
 	if !ok || a.kind != ch.Kind || now.SinceMin(a.at) > 2*c.timing.MinElection {
-		if !c.quorumActive(now, next) {
+		if !c.tracker.quorumActive(now, next) {
 			return ErrUnsafe
 		}
-		a = pendingRemoval{kind: ch.Kind, seq: c.hbSeq + 1, at: now}
+		a = pendingRemoval{kind: ch.Kind, seq: c.tracker.nextRound(), at: now}
 		c.mem.removals = setBounded(c.mem.removals, id, a)
 		c.broadcastHeartbeat(now)
 	}
@@ -65,7 +65,7 @@ func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error 
 	// removing that voter makes nothing worse.
 	outdatedCounts := c.hook.Outdated(id)
 	confirmed := func(v NodeID) bool {
-		return v == c.hs.ID || c.acks[v].seq >= a.seq && (outdatedCounts || !c.hook.Outdated(v))
+		return v == c.hs.ID || c.tracker.ack(v).seq >= a.seq && (outdatedCounts || !c.hook.Outdated(v))
 	}
 	switch {
 	case next.HasQuorum(confirmed):

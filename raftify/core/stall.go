@@ -34,7 +34,7 @@ func (c *Core) Stalled(now Instant) {
 	case RoleLeader:
 		// A leader that has lost its quorum gets the grace period only once, so that repeated stalls cannot keep it in
 		// office. A stall during which it kept its quorum does not use up that one chance.
-		lost := c.lostQuorum(now)
+		lost := c.tracker.lostQuorum(now, c.hs.Cfg)
 		if !lost || !p.spent {
 			*p = stallGrace{timer{now, c.timing.MinElection}, lost}
 		}

@@ -104,11 +104,11 @@ func (c *Core) NextTick(now Instant) time.Duration {
 	case !c.hasConfig() || c.startupCheck.on:
 		return least
 	case c.isActiveLeader() && c.transfer == nil && !c.wantsMoreVotes:
-		at, ever := c.quorumAckTime(now, c.electedAt)
+		at, ever := c.tracker.quorumAckTime(now, c.hs.Cfg)
 		if !ever {
 			return least
 		}
-		left = min(c.timing.Heartbeat-now.SinceMax(c.lastHB), c.timing.QuorumTimeout()-now.SinceMax(at))
+		left = min(c.timing.Heartbeat-now.SinceMax(c.tracker.lastSent), c.timing.QuorumTimeout()-now.SinceMax(at))
 	// This case also covers a follower whose leader has refused a connection, because [Core.Suspect] shortens the same
 	// election timer.
 	case c.role == RoleFollower && c.leader != "" && !c.stickinessLifted:

@@ -389,9 +389,8 @@ func (c *Core) maybeBecomeLeader(now Instant) {
 	c.takingOver = true
 	c.votes = votes
 	c.votesReported = len(votes)
-	c.electedAt = now
 	c.progressAt = now
-	c.acks = map[NodeID]ackState{}
+	c.tracker.start(now)
 	c.emitEvent(Event{Kind: EventElected})
 	c.notifyHook(now)
 	c.hook.Elected(now, c.hs.Term, reports)

@@ -63,6 +63,7 @@ func rules(t core.Timing) map[string]rule {
 		}
 	}
 	only(never, "Core", "opt", "timing")                                   // constant
+	only(never, "ackTracker", "self", "timing")                            // constant
 	only(never, "Core", "hook")                                            // see identity
 	only(never, "Core", "firstStatement", "ownStatement", "statementSent") // used only with Options.Membership
 	only(never, "registerRequest", "evaluated", "changes")                 // a cache
@@ -71,8 +72,8 @@ func rules(t core.Timing) map[string]rule {
 	only(preCandidate, "Core", "grants", "yielded")
 	only(candidate, "Core", "candidacyTimer", "candidacyLimit", "voteRefused", "transferOf")
 	only(candidate|leader, "Core", "votes")
-	only(leader, "Core", "wantsMoreVotes", "votesReported", "takingOver", "leaseRevoked", "electedAt", "progressAt",
-		"lastHB", "sent", "acks", "readRounds", "transfer")
+	only(leader, "Core", "wantsMoreVotes", "votesReported", "takingOver", "leaseRevoked", "progressAt", "transfer")
+	only(leader, "ackTracker", "electedAt", "lastSent", "sent", "acks", "readRounds")
 	only(leader, "membershipState", "since")
 	return all
 }
