@@ -39,12 +39,6 @@ func (n ExitNotice) highWaterMark() HighWaterMark {
 	return HighWaterMark{ID: n.ID, Inc: n.Inc, Boot: n.Boot, Session: n.Session}
 }
 
-// exitedRun is the [ExitNotice] for a member's most recently exited process, and the time at which it arrived.
-type exitedRun struct {
-	ExitNotice
-	at Instant
-}
-
 // ExitNotice returns an unsigned notice for the current process. It must not be sent until the process has exited.
 func (c *Core) ExitNotice() ExitNotice {
 	return ExitNotice{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}
@@ -83,18 +77,12 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 	if !ok || m.Inc != d.Inc {
 		return dropErrorf("exit notice for %v, which is not a member", d)
 	}
-	last := c.peerRecordFor(d.ID, d.Inc)
+	last := c.stale.peerRecordFor(d.ID, d.Inc)
 	lastRun := HighWaterMark{ID: d.ID, Inc: d.Inc, Boot: last.Boot, Session: last.Session}
 	if d.highWaterMark().StaleReason(lastRun) != "" {
 		return dropErrorf("exit notice for %v, which has since restarted", d)
 	}
-	g, ok := c.exitedRuns[d.ID]
-	isNew := !ok || g.Inc != d.Inc || g.Boot < d.Boot
-	if isNew {
-		if c.exitedRuns == nil {
-			c.exitedRuns = map[NodeID]exitedRun{}
-		}
-		c.exitedRuns[d.ID] = exitedRun{d, now}
+	if c.stale.recordExit(now, d) {
 		c.emitEvent(Event{Kind: EventExitNotice, Peer: d.ID, Seq: d.Boot})
 		s := last.HighWaterMark
 		s.Boot = d.Boot
@@ -219,17 +207,13 @@ func (c *Core) recordLeaderContact(now Instant, h Header) {
 // If messages still arrive an election timeout after the notice, the notice was probably false, so isFromExitedRun
 // raises an alarm.
 func (c *Core) isFromExitedRun(now Instant, h Header) bool {
-	g, ok := c.exitedRuns[h.From]
-	sameRun := g.Inc == h.Inc && g.Boot == h.Boot && g.Session == h.Session
-	if !ok || !sameRun {
-		return false
-	}
-	if now.SinceMin(g.at) >= c.timing.MinElection {
+	at, exited := c.stale.exitedAt(h)
+	if exited && now.SinceMin(at) >= c.timing.MinElection {
 		c.emitEvent(Event{
 			Kind: EventAlarm, Peer: h.From, Seq: h.Boot,
 			Detail: fmt.Sprintf("%s is still sending messages after its exit notice; a process other than its "+
 				"supervisor may have sent the notice", h.From),
 		})
 	}
-	return true
+	return exited
 }

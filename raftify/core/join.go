@@ -107,9 +107,9 @@ func (c *Core) stepJoin(now Instant, m Message) error {
 	}
 	// Reject a node whose data directory is older than what this node has already seen from it. A restored backup must
 	// not get back into the cluster by joining again (R3.3).
-	last := c.peerRecordFor(m.From, m.Inc)
-	if c.markFromHeader(m.Header).StaleReason(last.HighWaterMark) != "" {
-		c.sendEvidence(last)
+	last := c.stale.peerRecordFor(m.From, m.Inc)
+	if c.stale.markFromHeader(m.Header).StaleReason(last.HighWaterMark) != "" {
+		c.sendEvidence(m.From, m.Inc)
 		return dropErrorf("join request from %s has boot number %d, but %d was already seen", m.From, m.Boot, last.Boot)
 	}
 	c.mem.announced = setBounded(c.mem.announced, m.From, announcedAddr{m.Inc, m.Addr})

@@ -176,11 +176,7 @@ func (c *Core) recordMembers(now Instant, old Configuration) {
 			delete(c.mem.announced, m.ID)
 		}
 	}
-	for id, g := range c.exitedRuns {
-		if m, ok := c.hs.Cfg.Member(id); !ok || m.Inc != g.Inc {
-			delete(c.exitedRuns, id)
-		}
-	}
+	c.stale.pruneExits(c.hs.Cfg)
 	if c.opt.Membership == nil {
 		return
 	}

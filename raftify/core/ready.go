@@ -49,7 +49,7 @@ func (c *Core) withHeader(to NodeID, m Message) Message {
 	m.Header = c.header(to)
 	// If this node was restored from a backup, the receiver must not adopt its configuration. Until the receiver has
 	// checked for that, attach a signed summary of this node's state at startup. See [Core.checkConfigSender] (R3.9).
-	if m.Cfg != nil && c.startupCheckPending(to) {
+	if m.Cfg != nil && c.startupCheck.isWaitingFor(to) {
 		m.Statement = c.startupCheckMessage().Statement
 	}
 	return m
@@ -250,10 +250,7 @@ func (c *Core) Ready() Ready {
 			c.voteDirty = false
 			c.voteSeq = c.hseq
 		}
-		if c.statementsChanged {
-			c.hs.Statements = c.statements()
-			c.statementsChanged = false
-		}
+		c.stale.saveStatements(&c.hs)
 		hs := c.hs
 		r.HardState = &hs
 		r.Seq = c.hseq
@@ -288,10 +285,9 @@ func (c *Core) Clone(h Hook) *Core {
 	d.held = slices.Clone(c.held)
 	d.out = slices.Clone(c.out)
 	d.events = slices.Clone(c.events)
-	d.seen = maps.Clone(c.seen)
+	d.stale = c.stale.clone()
 	d.grants = maps.Clone(c.grants)
 	d.votes = maps.Clone(c.votes)
-	d.exitedRuns = maps.Clone(c.exitedRuns)
 	d.tracker = c.tracker.clone()
 	if c.transfer != nil {
 		t := *c.transfer

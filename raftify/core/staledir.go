@@ -1,6 +1,10 @@
 package core
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+	"time"
+)
 
 // ErrStaleDir is returned by [New] if the data directory has been found to be a stale copy: it was restored from a
 // backup or copied, and lacks state that the node had already reported to others. The node may have forgotten votes and
@@ -11,61 +15,99 @@ import "errors"
 // emptying them could destroy the last copy of the data.
 var ErrStaleDir = errors.New("the data directory is a stale copy, probably restored from a backup")
 
+// HighWaterMark returns a summary of this node's state, which other members use to detect a restore from a backup. It
+// includes only durable state, so none of its values can decrease in a crash.
+func (c *Core) HighWaterMark() HighWaterMark {
+	return HighWaterMark{
+		ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session, Term: c.durableTerm,
+		Cfg: c.durableCfg.Version, Pos: c.hook.Position(),
+	}
+}
+
+// checkRun returns an error if the message in which a member reported the state s must be ignored (see
+// [staleDetector.check]), and then sends the member any evidence. If the member has lost state, its acknowledgements no
+// longer count (R3.3).
+func (c *Core) checkRun(s HighWaterMark) error {
+	lost, err := c.stale.check(s)
+	if lost != "" {
+		c.tracker.forgetConfig(s.ID)
+		c.hook.Forget(s.ID)
+		c.emitEvent(Event{
+			Kind: EventAlarm, Peer: s.ID, Seq: s.Boot,
+			Detail: fmt.Sprintf("ignoring %s, whose data directory is a stale copy and must be replaced: %s",
+				s.ID, lost),
+		})
+	}
+	if err != nil {
+		c.sendEvidence(s.ID, s.Inc)
+	}
+	return err
+}
+
+// Acknowledged checks a member's acknowledgement of the application's data up to pos. Call it after [Core.Admit] has
+// accepted the message. It returns false if the member acknowledged more than pos before it restarted. The member has
+// then lost data, and the application must ignore the acknowledgement (R3.3).
+func (c *Core) Acknowledged(h Header, pos Position) bool {
+	s := c.stale.markFromHeader(h)
+	s.Pos = pos
+	return c.checkRun(s) == nil
+}
+
+// stepStatement checks and stores a member's signed summary of its own state. It serves as evidence if the member later
+// restarts from an older copy of its data directory (R3.4).
+func (c *Core) stepStatement(h Header, s Statement) error {
+	if s.ID != h.From || s.Inc != h.Inc || s.run() != (runID{h.Boot, h.Session}) {
+		return dropErrorf("%s sent a statement from another run", h.From)
+	}
+	if err := c.checkRun(s.HighWaterMark); err != nil {
+		return err
+	}
+	c.stale.recordStatement(s)
+	return nil
+}
+
+// nextStatementDelay returns the time until this node must next send its [Statement]. A node that has no other members,
+// or no [Options.Membership], sends no statements, so the delay never reaches zero.
+func (c *Core) nextStatementDelay(now Instant) time.Duration {
+	if c.opt.Membership == nil || len(c.hs.Cfg.Members) < 2 {
+		return statementInterval
+	}
+	return c.stale.statementDelay(now, c.durableTerm, c.durableCfg.Version)
+}
+
+// tickStatement sends a signed summary of this node's state ([Statement]) to all other members when it is due (R3.4).
+func (c *Core) tickStatement(now Instant) {
+	if c.startupCheck.on || c.nextStatementDelay(now) > 0 {
+		return
+	}
+	mine, save := c.stale.renewStatement(now, c.HighWaterMark())
+	c.writeStatements = c.writeStatements || save
+	for _, m := range c.hs.Cfg.Members {
+		switch {
+		case m.ID == c.hs.ID:
+		case c.startupCheck.isWaitingFor(m.ID):
+			c.sendAfterWrite(c.voteWriteSeq(), m.ID, c.startupCheckMessage(), false)
+		default:
+			c.sendAfterWrite(c.voteWriteSeq(), m.ID, Message{Type: MsgPing, Statement: &mine}, false)
+		}
+	}
+}
+
 // ProvenStaleReason checks whether this node could prove that a member has lost state, if that member started with the
 // state s. It returns a description of what is missing, or "" if there is no proof.
 //
 // Unlike [Core.checkRun], it considers only the evidence that this node could send to the member, such as a
 // [Statement], and ignores what it has seen in ordinary messages.
 func (c *Core) ProvenStaleReason(s HighWaterMark) string {
-	e := c.evidenceMessage(c.peerRecordFor(s.ID, s.Inc))
-	return c.checkEvidence(s, &e)
-}
-
-// isEvidence reports whether a [Statement], a node's summary of its own earlier state, can be used to prove that a data
-// directory is outdated. If the cluster has node keys, the statement must be signed by the accused node, or a single
-// forged message could stop a healthy node permanently. Without node keys no signature is required, because an attacker
-// could forge any other message just as well (R3.6).
-func (c *Core) isEvidence(s *Statement) bool {
-	return s != nil && s.Boot > 0 && (len(s.Sig) > 0 || c.opt.Sign == nil)
-}
-
-// evidenceMessage returns a [MsgStale], which tells a member that its data directory is outdated. The evidence consists
-// of the member's latest [Statement] and [ExitNotice], if this node has them. Even without evidence, the message can
-// keep the member from voting; see [Core.stepObjection] (R3.8).
-func (c *Core) evidenceMessage(m peerRecord) Message {
-	e := Message{Type: MsgStale, Seq: m.refused.session}
-	if c.isEvidence(&m.statement) {
-		e.Statement = &m.statement
-	}
-	// A signed exit notice is evidence too, because it proves that the member once reached that boot number. Omit the
-	// notice if it is for the very process that this node rejected as outdated, since it then says nothing about
-	// earlier state.
-	g, ok := c.exitedRuns[m.ID]
-	hasSignedNotice := ok && g.Inc == m.Inc && len(g.Sig) > 0
-	if hasSignedNotice && g.highWaterMark().run() != m.refused {
-		e.ExitNotice = &g.ExitNotice
-	}
-	return e
-}
-
-// checkEvidence compares a node's state s with the [Statement] and the [ExitNotice] in m. If either proves that the
-// node once had a later state than s, it returns a description of what is missing. Otherwise it returns "".
-func (c *Core) checkEvidence(s HighWaterMark, m *Message) string {
-	reason := ""
-	if c.isEvidence(m.Statement) {
-		reason = s.StaleReason(m.Statement.HighWaterMark)
-	}
-	if m.ExitNotice != nil && len(m.ExitNotice.Sig) > 0 && reason == "" {
-		reason = s.StaleReason(m.ExitNotice.highWaterMark())
-	}
-	return reason
+	e := c.stale.evidenceMessage(s.ID, s.Inc)
+	return c.stale.checkEvidence(s, &e)
 }
 
 // sendEvidence tells a member that its data directory is outdated, so that it stops. The message is harmless if it
 // arrives late, because a node whose directory is up to date ignores it.
-func (c *Core) sendEvidence(m peerRecord) {
-	if e := c.evidenceMessage(m); e.Statement != nil || e.ExitNotice != nil || e.Seq != 0 {
-		c.sendAfterWrite(c.voteWriteSeq(), m.ID, e, false)
+func (c *Core) sendEvidence(id NodeID, inc Inc) {
+	if e := c.stale.evidenceMessage(id, inc); e.Statement != nil || e.ExitNotice != nil || e.Seq != 0 {
+		c.sendAfterWrite(c.voteWriteSeq(), id, e, false)
 	}
 }
 
@@ -75,7 +117,7 @@ func (c *Core) sendEvidence(m peerRecord) {
 // The evidence is compared with this node's state at startup, not with its current state. Reaching a higher term since
 // then does not bring back the votes that it has forgotten.
 func (c *Core) stepStale(now Instant, m Message) error {
-	reason := c.checkEvidence(c.firstStatement.HighWaterMark, &m)
+	reason := c.stale.checkEvidence(c.stale.first.HighWaterMark, &m)
 	if reason == "" {
 		return c.stepObjection(m)
 	}

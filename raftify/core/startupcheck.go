@@ -3,6 +3,7 @@ package core
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 )
 
@@ -29,7 +30,7 @@ func (t Timing) ColdStart() time.Duration { return coldStartTimeouts * t.MinElec
 //   - [Timing.ColdStart] has passed since the first contact with any member. Earlier time does not count, because a
 //     restored machine's network may come up long after the node has started.
 //
-// The node keeps asking any members that have not responded by then; see [Core.startupCheckPending].
+// The node keeps asking any members that have not responded by then; see [startupCheck.isWaitingFor].
 type startupCheck struct {
 	on        bool
 	start     Instant
@@ -47,7 +48,11 @@ func (s *startupCheck) clone() startupCheck {
 	return d
 }
 
-// isWaitingFor reports whether the member id has yet to confirm that this node's data directory is up to date.
+// isWaitingFor reports whether the member id has yet to confirm that this node started with an up-to-date data
+// directory. Until it does, this node sends it only the [Statement] (signed summary) of its state at startup.
+//
+// A later statement could hide the loss of state. For example, if two nodes are restored from backups and elect a
+// leader, they soon reach a higher term than the third member remembers (R3.9).
 func (s *startupCheck) isWaitingFor(id NodeID) bool { return s.responded != nil && !s.responded[id] }
 
 // withholdsAck reports whether this node must not acknowledge the given leader's heartbeats, because its own data
@@ -58,6 +63,72 @@ func (s *startupCheck) isWaitingFor(id NodeID) bool { return s.responded != nil 
 // this node lost state (see [Core.stepObjection]), the result is always true.
 func (s *startupCheck) withholdsAck(leader NodeID) bool {
 	return s.objected || s.on && s.isWaitingFor(leader)
+}
+
+// pending returns those of the other members that have not yet confirmed that this node's data directory is up to date.
+func (s *startupCheck) pending(others []NodeID) []NodeID {
+	return slices.DeleteFunc(others, func(id NodeID) bool { return !s.isWaitingFor(id) })
+}
+
+// beginColdStart starts the timer that limits how long the check waits for missing members, unless the timer is already
+// running.
+func (s *startupCheck) beginColdStart(now Instant, t Timing) {
+	if s.on && s.coldStart.after == 0 {
+		s.coldStart = timer{now, t.ColdStart()}
+	}
+}
+
+// startupVerdict is the result of [startupCheck.tick].
+type startupVerdict struct {
+	over    bool     // the node has waited long enough for the members
+	overdue bool     // the check has just started to delay elections, which the operator should be told
+	ask     []NodeID // the members to send a request to
+}
+
+// tick decides what a running check must do now. others are all members except this node.
+func (s *startupCheck) tick(now Instant, t Timing, others []NodeID) (v startupVerdict) {
+	if s.objected {
+		return v
+	}
+	if now.SinceMin(s.start) >= t.MinElection {
+		coldStartOver := s.coldStart.after > 0 && s.coldStart.expired(now)
+		if s.vouched || coldStartOver {
+			return startupVerdict{over: true}
+		}
+		v.overdue = !s.reported
+		s.reported = true
+	}
+	if s.last == (Instant{}) || now.SinceMin(s.last) >= t.Heartbeat/2 {
+		s.last = now
+		// This check can end sooner if a member responds after finishing its own check. Until one does, ask even the members
+		// that have already responded, because they may have finished since.
+		v.ask = others
+		if s.vouched {
+			v.ask = s.pending(others)
+		}
+	}
+	return v
+}
+
+// recordResponse records that the member id remembers no later state of this node. stillChecking is true if the member
+// has not finished its own check. It reports whether all of the other members have now responded.
+func (s *startupCheck) recordResponse(id NodeID, stillChecking bool, others []NodeID) (complete bool) {
+	if s.responded == nil || s.objected {
+		return false
+	}
+	s.responded[id] = true
+	s.vouched = s.on && (s.vouched || !stillChecking)
+	return len(s.pending(others)) == 0
+}
+
+// recordObjection prevents the check from ever passing. It returns false if the check has ended, or has already
+// received an objection.
+func (s *startupCheck) recordObjection() bool {
+	if !s.on || s.objected {
+		return false
+	}
+	s.objected = true
+	return true
 }
 
 // beginStartupCheck starts asking the members whether this node's data directory is outdated (see [startupCheck]). It
@@ -71,15 +142,7 @@ func (c *Core) beginStartupCheck(now Instant) {
 	}
 	c.startupCheck = startupCheck{on: true, start: now, responded: map[NodeID]bool{}}
 	if c.isVoter() && c.hs.Cfg.isSoleVoter(c.hs.ID) { // a sole voter needs no other member, so its wait starts now
-		c.beginColdStart(now)
-	}
-}
-
-// beginColdStart starts the timer that limits how long the [startupCheck] waits for missing members, unless the timer
-// is already running.
-func (c *Core) beginColdStart(now Instant) {
-	if a := &c.startupCheck; a.on && a.coldStart.after == 0 {
-		a.coldStart = timer{now, c.timing.ColdStart()}
+		c.startupCheck.beginColdStart(now, c.timing)
 	}
 }
 
@@ -93,64 +156,33 @@ func (c *Core) endStartupCheck(now Instant) {
 	}
 }
 
-// pendingMembers returns the members that have not yet confirmed that this node's data directory is up to date.
-func (c *Core) pendingMembers() []NodeID {
-	var ids []NodeID
-	for _, m := range c.hs.Cfg.Members {
-		if m.ID != c.hs.ID && c.startupCheck.isWaitingFor(m.ID) {
-			ids = append(ids, m.ID)
-		}
-	}
-	return ids
-}
-
 // tickStartupCheck periodically asks the members whether this node's data directory is outdated. It ends the
 // [startupCheck] once the node has waited long enough for their responses.
 func (c *Core) tickStartupCheck(now Instant) {
-	a := &c.startupCheck
-	if !a.on || a.objected {
+	if !c.startupCheck.on {
 		return
 	}
-	if now.SinceMin(a.start) >= c.timing.MinElection {
-		coldStartOver := a.coldStart.after > 0 && a.coldStart.expired(now)
-		if a.vouched || coldStartOver {
-			c.endStartupCheck(now)
-			return
-		}
-		if !a.reported {
-			a.reported = true
-			c.emitEvent(Event{Kind: EventAwaitsMembers, Detail: fmt.Sprintf("members %v may remember state that is "+
-				"missing from this data directory: delaying elections until they respond, for up to %v after the "+
-				"first contact with any member",
-				c.pendingMembers(), c.timing.ColdStart())})
-		}
+	v := c.startupCheck.tick(now, c.timing, c.hs.Cfg.others(c.hs.ID))
+	if v.over {
+		c.endStartupCheck(now)
 	}
-	if a.last != (Instant{}) && now.SinceMin(a.last) < c.timing.Heartbeat/2 {
-		return
+	if v.overdue {
+		c.emitEvent(Event{Kind: EventAwaitsMembers, Detail: fmt.Sprintf("members %v may remember state that is "+
+			"missing from this data directory: delaying elections until they respond, for up to %v after the "+
+			"first contact with any member",
+			c.startupCheck.pending(c.hs.Cfg.others(c.hs.ID)), c.timing.ColdStart())})
 	}
-	a.last = now
-	for _, m := range c.hs.Cfg.Members {
-		// This check can end sooner if a member responds after finishing its own [startupCheck]. Until one does, ask
-		// even the members that have already responded, because they may have finished since.
-		if m.ID != c.hs.ID && (a.isWaitingFor(m.ID) || !a.vouched) {
-			c.sendWhenDurable(m.ID, c.startupCheckMessage(), false)
-		}
+	for _, id := range v.ask {
+		c.sendWhenDurable(id, c.startupCheckMessage(), false)
 	}
 }
 
 // startupCheckMessage returns the message that asks a member whether this node's data directory is outdated. It carries
 // a summary of this node's state at startup, for the receiver to compare with the state that it remembers.
 func (c *Core) startupCheckMessage() Message {
-	s := c.firstStatement
+	s := c.stale.first
 	return Message{Type: MsgPing, Seq: c.opt.Session, Statement: &s}
 }
-
-// startupCheckPending reports whether the member id has yet to confirm that this node started with an up-to-date data
-// directory. Until it does, this node sends it only the [Statement] (signed summary) of its state at startup.
-//
-// A later statement could hide the loss of state. For example, if two nodes are restored from backups and elect a
-// leader, they soon reach a higher term than the third member remembers (R3.9).
-func (c *Core) startupCheckPending(id NodeID) bool { return c.startupCheck.isWaitingFor(id) }
 
 // checkConfigSender returns an error if a message carries a configuration, and the accompanying [Statement] shows that
 // the sender was restored from a backup. It must run before the configuration is adopted.
@@ -196,14 +228,7 @@ func (c *Core) stepPing(m Message) error {
 // of this node. The response must echo this process's random [Options.Session], because a response from before a
 // restart says nothing about the data directory that is in use now.
 func (c *Core) stepPong(now Instant, m Message) {
-	a := &c.startupCheck
-	if a.responded == nil || a.objected || m.Seq != c.opt.Session {
-		return
-	}
-	a.responded[m.From] = true
-	senderStillChecks := m.OK
-	a.vouched = a.on && (a.vouched || !senderStillChecks)
-	if len(c.pendingMembers()) == 0 {
+	if m.Seq == c.opt.Session && c.startupCheck.recordResponse(m.From, m.OK, c.hs.Cfg.others(c.hs.ID)) {
 		c.endStartupCheck(now)
 	}
 }
@@ -215,15 +240,10 @@ func (c *Core) stepPong(now Instant, m Message) {
 // finishes its [startupCheck], and does not vote for as long as this process runs (R3.8). An objection that arrives
 // after the check has ended is ignored.
 func (c *Core) stepObjection(m Message) error {
-	a := &c.startupCheck
-	sender, ok := c.hs.Cfg.Member(m.From)
-	fromMember := ok && sender.Inc == m.Inc
 	aboutThisRun := m.Seq == c.opt.Session
-	tooLate := !a.on || a.objected
-	if !fromMember || !aboutThisRun || tooLate {
+	if !c.hs.Cfg.contains(m.From, m.Inc) || !aboutThisRun || !c.startupCheck.recordObjection() {
 		return dropErrorf("%s claims without evidence that this directory is a stale copy", m.From)
 	}
-	a.objected = true
 	c.alarm("this node is not voting, because %s reports that this node has lost state; replace the data directory "+
 		"if it was restored or copied", m.From)
 	return nil

@@ -117,7 +117,7 @@ func (c *Core) step(now Instant, m Message) error {
 	case MsgHBAck:
 		// The acknowledgement reports the sender's durable configuration. If the sender reported a newer one before it
 		// restarted, it has lost state, and its messages must be ignored (R3.3).
-		s := c.markFromHeader(m.Header)
+		s := c.stale.markFromHeader(m.Header)
 		s.Cfg = m.CfgVersion
 		if err := c.checkRun(s); err != nil {
 			return err
@@ -189,7 +189,7 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response b
 	if c.isFromExitedRun(now, h) {
 		return dropErrorf("the sending process on %s (boot %d) has exited", h.From, h.Boot)
 	}
-	if err := c.checkRun(c.markFromHeader(h)); err != nil {
+	if err := c.checkRun(c.stale.markFromHeader(h)); err != nil {
 		return err
 	}
 
@@ -202,7 +202,7 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response b
 		// different directory under the same id, so that [Core.LostVoters] does not report the member.
 		delete(c.mem.announced, h.From)
 	}
-	c.beginColdStart(now)
+	c.startupCheck.beginColdStart(now, c.timing)
 	return nil
 }
 

@@ -136,6 +136,22 @@ func (c Configuration) Member(id NodeID) (Member, bool) {
 	return Member{}, false
 }
 
+// contains reports whether id is a member with the data directory inc.
+func (c Configuration) contains(id NodeID, inc Inc) bool {
+	m, ok := c.Member(id)
+	return ok && m.Inc == inc
+}
+
+// others returns the ids of all members except id, sorted.
+func (c Configuration) others(id NodeID) (ids []NodeID) {
+	for _, m := range c.Members {
+		if m.ID != id {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
 // IsVoter reports whether id is a voter.
 func (c Configuration) IsVoter(id NodeID) bool {
 	m, ok := c.Member(id)

@@ -62,11 +62,12 @@ func rules(t core.Timing) map[string]rule {
 			all[typ+"."+field] = rule{during: during}
 		}
 	}
-	only(never, "Core", "opt", "timing")                                   // constant
-	only(never, "ackTracker", "self", "timing")                            // constant
-	only(never, "Core", "hook")                                            // see identity
-	only(never, "Core", "firstStatement", "ownStatement", "statementSent") // used only with Options.Membership
-	only(never, "registerRequest", "evaluated", "changes")                 // a cache
+	only(never, "Core", "opt", "timing")                   // constant
+	only(never, "ackTracker", "self", "timing")            // constant
+	only(never, "Core", "hook")                            // see identity
+	only(never, "staleDetector", "sign", "heartbeat")      // constant
+	only(never, "staleDetector", "first", "own", "sentAt") // used only with Options.Membership
+	only(never, "registerRequest", "evaluated", "changes") // a cache
 	only(bootstrapping, "Core", "boot")
 	only(checkingDir, "startupCheck", "coldStart", "vouched", "objected", "reported")
 	only(preCandidate, "Core", "grants", "yielded")
