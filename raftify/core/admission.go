@@ -108,12 +108,12 @@ func memberAdmission(p Admission) Admission {
 	return p
 }
 
-// nextAdmissions returns the admissions that would result from a change. [Core.nextMembers] must already have validated
-// the change.
-func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
+// nextAdmissions returns the admissions that would result from a change. [Configuration.nextMembers] must already have
+// validated the change. configured contains the ids that may join without an admission.
+func (c Configuration) nextAdmissions(ch Change, configured map[NodeID]bool) ([]Admission, error) {
 	id := ch.Member.ID
-	_, member := c.hs.Cfg.Member(id)
-	old, _ := c.hs.Cfg.Admission(id)
+	_, member := c.Member(id)
+	old, _ := c.Admission(id)
 	next := Admission{ID: id, State: old.State, Info: old.Info}
 	switch ch.Kind {
 	case ChangeAdd:
@@ -145,12 +145,12 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 			return nil, ErrNoChange
 		}
 	}
-	admissions := withAdmission(c.hs.Cfg.Admissions, next)
+	admissions := withAdmission(c.Admissions, next)
 	if len(admissions) > MaxAdmissions {
 		// Make room by dropping [AdmissionRemoved] entries that are not needed. Such an entry matters only if
 		// [Options.Peers] would otherwise let the node join, since any other node needs an invitation anyway.
 		admissions = slices.DeleteFunc(admissions, func(p Admission) bool {
-			return p.State == AdmissionRemoved && !c.mem.configured[p.ID]
+			return p.State == AdmissionRemoved && !configured[p.ID]
 		})
 	}
 	if len(admissions) > MaxAdmissions {
@@ -161,16 +161,16 @@ func (c *Core) nextAdmissions(ch Change) ([]Admission, error) {
 
 // joinRejectReason returns the reason why the sender of a [MsgJoin] may not join, or "" if it may. A node needs an
 // operator's authorization, in the form of an [Admission] or an entry in the peer list (R26.9).
-func (c *Core) joinRejectReason(m Message) string {
-	admission, _ := c.hs.Cfg.Admission(m.From)
-	present, member := c.hs.Cfg.Member(m.From)
+func (c Configuration) joinRejectReason(m Message, configured map[NodeID]bool) string {
+	admission, _ := c.Admission(m.From)
+	present, member := c.Member(m.From)
 	switch {
 	case admission.State == AdmissionRemoved:
 		return "the node was removed and must be added again by an operator"
-	case !member && len(c.hs.Cfg.Members) >= MaxMembers:
+	case !member && len(c.Members) >= MaxMembers:
 		return fmt.Sprintf("the cluster already has the maximum of %d members: remove a member first",
-			len(c.hs.Cfg.Members))
-	case admission.State == 0 && !c.mem.configured[m.From]:
+			len(c.Members))
+	case admission.State == 0 && !configured[m.From]:
 		return "the node is not a configured peer and was not added by an operator"
 	case !member || !present.Voter:
 		// No voter has the sender's id, so accepting it does not displace a voter. Accept it even if it has joined

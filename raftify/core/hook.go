@@ -192,7 +192,7 @@ func (c *Core) runCommand(now Instant, cmd Command) {
 			c.wantsMoreVotes = false
 			c.votesReported = 0
 			c.votes = nil
-			c.mem.since = c.hs.Cfg.Version
+			c.autopilot.start(c.hs.Cfg.Version)
 			c.emitEvent(Event{Kind: EventLeading})
 			c.emitEvent(Event{Kind: EventConfig, Cfg: c.hs.Cfg.Version})
 			// Send a heartbeat immediately. It tells the followers which data this leader has adopted, and they cannot

@@ -131,15 +131,12 @@ func (c *Core) recordJoin(now Instant, m Message) uint64 {
 		return 0
 	}
 	// An existing member may change its address even if it would not be allowed to join.
-	reason := c.joinRejectReason(m)
+	reason := c.hs.Cfg.joinRejectReason(m, c.mem.configured)
 	if reason != "" && !isMember {
 		c.emitEvent(Event{Kind: EventJoinRefused, Peer: m.From, Detail: reason})
 		return 0
 	}
-	j, ok := c.mem.joinRequests[m.From]
-	if !ok || j.inc != m.Inc || j.addr != m.Addr {
-		j = joinRequest{inc: m.Inc, since: now, token: 1 + uint64(c.opt.Rand(1<<62))}
-	}
+	j := c.autopilot.recordJoin(now, m, c.opt.Rand)
 	// A request with a member's id but a new data directory usually means that the member has lost its disk. But if the
 	// existing member has acknowledged a heartbeat since the first such request, two machines are running with the same
 	// id.
@@ -148,10 +145,6 @@ func (c *Core) recordJoin(now Instant, m Message) uint64 {
 			"the machine at %s, which is asking to join while the member at %s is still responding",
 			m.From, m.Addr, had.Addr)})
 	}
-	j.addr = m.Addr
-	j.at = now
-	j.confirmed = j.confirmed || m.Seq == j.token
-	c.mem.joinRequests = setBounded(c.mem.joinRequests, m.From, j)
 	return j.token
 }
 
@@ -188,56 +181,4 @@ func (c *Core) stepJoinResp(now Instant, m Message) error {
 		c.sendWhenDurable(m.From, Message{Type: MsgJoin, Addr: c.opt.Addr, Seq: m.Seq}, false)
 	}
 	return nil
-}
-
-// processNextJoin makes at most one membership change for the nodes that are waiting to join or to update their
-// address, and reports whether it made one. If onlyMoves is set, it only updates addresses.
-//
-// Replacing a voter that has lost its disk takes three changes, because a single change must not affect two voters
-// (R14, R26.10):
-//
-//  1. The member with the old data directory is demoted to a learner.
-//  2. The node with the new data directory replaces it, still as a learner.
-//  3. That node is promoted once it has caught up, like any other learner.
-func (c *Core) processNextJoin(now Instant, onlyMoves bool) bool {
-	if c.hasMoved() && c.tryReconfigure(now, ChangeMove, Member{ID: c.hs.ID, Addr: c.opt.Addr}) {
-		return true
-	}
-	for _, id := range sortedKeys(c.mem.joinRequests) {
-		j := c.mem.joinRequests[id]
-		m, known := c.hs.Cfg.Member(id)
-		switch {
-		case !j.confirmed:
-			// The node has not echoed its token yet, so this could be an old, delayed request. See [joinRequest].
-		case known && m.Inc == j.inc:
-			if c.tryReconfigure(now, ChangeMove, Member{ID: id, Inc: j.inc, Addr: j.addr}) {
-				return true
-			}
-		case onlyMoves:
-			// Only address updates are allowed, so skip the cases below, which add or demote a member.
-		case known && c.tracker.timeSinceAck(now, id) < 4*c.timing.MinElection:
-			// The existing member with this id has acknowledged a heartbeat recently, so it is alive and must not be
-			// replaced.
-		case known && m.Voter:
-			if c.tryReconfigure(now, ChangeDemote, Member{ID: id, Inc: m.Inc}) {
-				return true
-			}
-		case c.tryReconfigure(now, ChangeAdd, Member{ID: id, Inc: j.inc, Addr: j.addr}):
-			return true
-		}
-	}
-	return false
-}
-
-// SetPaused pauses or resumes the automatic membership changes that this node makes as the leader (R16). Elections and
-// explicitly requested changes are not affected. Two kinds of automatic change also continue during a pause:
-//
-//   - changes that the application needs to make progress (see [Hook.AwaitsVoters]), and
-//   - address updates, because two members that have both moved could not find each other without them.
-func (c *Core) SetPaused(paused bool) { c.mem.paused = paused }
-
-// tryReconfigure calls [Core.Reconfigure] and reports whether it succeeded. The error is discarded, because a later
-// tick retries automatic changes anyway.
-func (c *Core) tryReconfigure(now Instant, kind ChangeKind, m Member) bool {
-	return c.Reconfigure(now, Change{Kind: kind, Member: m}) == nil
 }

@@ -1,9 +1,6 @@
 package core
 
-import (
-	"errors"
-	"slices"
-)
+import "errors"
 
 // ErrSingleVoter is returned by [Core.Leave] when fewer than two voters would remain.
 var ErrSingleVoter = errors.New("fewer than two voters would remain")
@@ -59,9 +56,7 @@ func (c *Core) tooFewVotersToLeave(toOne bool) bool {
 
 // promotionIsDue reports whether a learner has caught up and will be promoted automatically.
 func (c *Core) promotionIsDue(now Instant) bool {
-	return c.opt.Membership != nil && slices.ContainsFunc(c.hs.Cfg.Members, func(m Member) bool {
-		return !m.Voter && c.shouldPromote(m.ID) && c.isCaughtUp(now, m.ID)
-	})
+	return c.opt.Membership != nil && c.autopilot.promotionIsDue(c.clusterView(now))
 }
 
 // stepLeave handles a member's request to be demoted to a learner (R16). If the outcome is not known yet, it sends no
@@ -83,7 +78,7 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 	}
 	// Ignore a request that predates the latest membership change. It may be a delayed message from a node that has
 	// since left and been promoted again.
-	if m.CfgVersion.Compare(c.mem.since) < 0 {
+	if !c.autopilot.isCurrent(m.CfgVersion) {
 		return dropErrorf("leave request from %s is based on a different member list", m.From)
 	}
 	if c.tooFewVotersToLeave(m.OK) {
@@ -98,11 +93,10 @@ func (c *Core) stepLeave(now Instant, m Message) error {
 	err := c.ReconfigureConfirmed(now, Change{Kind: ChangeDemote, Member: Member{ID: m.From, Inc: m.Inc}})
 	if errors.Is(err, ErrUnsafe) {
 		c.sendWhenDurable(m.From, Message{Type: MsgLeaveResp, Seq: leaveUnsafe}, false)
-	} else if w, ok := c.mem.removals[m.From]; ok {
-		// The demotion is waiting for the remaining voters to acknowledge a heartbeat. Mark it, so that
+	} else {
+		// The demotion may be waiting for the remaining voters to acknowledge a heartbeat. Mark it, so that
 		// [Core.finishLeaves] completes it as soon as they have.
-		w.requestedByMember = true
-		c.mem.removals[m.From] = w
+		c.autopilot.recordLeave(m.From)
 	}
 	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 )
 
@@ -53,112 +52,36 @@ type Membership struct {
 	MaxVoters int
 }
 
-// ChangeKind is the type of a [Change]. Zero is invalid.
-type ChangeKind uint8
-
-// The kinds of membership changes. Each adds or removes at most one voter.
-const (
-	// ChangeAdd adds [Change.Member] as a learner. If a learner with the same id but a different data directory exists,
-	// it is replaced.
-	ChangeAdd     ChangeKind = iota + 1
-	ChangePromote            // makes a learner a voter
-	ChangeDemote             // makes a voter a learner, which may later be promoted automatically
-	ChangeRemove             // removes a member or withdraws an invitation; the node cannot join until invited again
-	ChangeInvite             // allows a node to join, even if it was removed earlier; see [AdmissionInvited]
-	ChangeLeave              // makes a member a learner that is not promoted automatically (R16)
-	ChangeMove               // updates a member's address
-)
-
-// String returns the name for logs.
-func (k ChangeKind) String() string {
-	switch k {
-	case ChangeAdd:
-		return "add"
-	case ChangePromote:
-		return "promote"
-	case ChangeDemote:
-		return "demote"
-	case ChangeRemove:
-		return "remove"
-	case ChangeInvite:
-		return "invite"
-	case ChangeLeave:
-		return "leave"
-	case ChangeMove:
-		return "move"
-	}
-	return fmt.Sprintf("ChangeKind(%d)", uint8(k))
-}
-
-// Change describes a single membership change, for [Core.Reconfigure].
-type Change struct {
-	Kind ChangeKind
-	// Member identifies the affected node. [Member.ID] is always required, and [Member.Voter] is ignored.
-	//
-	// [Member.Addr] is required for [ChangeAdd] and [ChangeMove].
-	//
-	// [Member.Inc] is required for [ChangeAdd]. [ChangeInvite] ignores it. For the other changes to an existing member,
-	// it is an optional safeguard: if it is set, the change fails unless the member still has that data directory.
-	Member Member
-	// Info is application data to store with an invitation ([ChangeInvite]), such as the invited node's public key. If
-	// it is empty, the stored value is kept.
-	Info string
-}
-
-// peerContact records when this node last accepted a message from a member, and which data directory ([Inc]) the member
-// was using.
-type peerContact struct {
-	inc Inc
-	at  Instant
-}
-
-// membershipState is the in-memory state for membership changes. It is lost in a restart.
+// membershipState is what any node, leader or not, remembers about requests to join and to leave. It is lost in a
+// restart.
 type membershipState struct {
-	heard      map[NodeID]peerContact   // when this node last accepted a message from each member
-	pingSent   Instant                  // when this node last pinged the members that it had not heard from
 	configured map[NodeID]bool          // the ids that may join because they are in [Options.Peers]
 	announced  map[NodeID]announcedAddr // the addresses that nodes have sent in their join requests
 	leaving    bool                     // [Core.Leave] was called, with no refusal or promotion since
-	paused     bool                     // automatic changes are paused; see [Core.SetPaused]
 	// State of a node that is asking to join: when it last sent requests, the member addresses that it has learned from
 	// the responses, and the token that it must echo to each node (see [joinRequest]).
 	joinSent     Instant
 	learnedAddrs map[NodeID]string
 	tokens       map[NodeID]uint64
-	// The remaining fields are used only on the leader.
-	joinRequests map[NodeID]joinRequest
-	caughtUp     map[NodeID]Instant        // the time since which each learner has been caught up
-	removals     map[NodeID]pendingRemoval // requests to demote or remove a voter that await confirmation
-	// since is the configuration version of this leader's latest membership change, or the first version of its term if
-	// it has made none. Later versions differ only in [Configuration.Register], so a node that has at least this
-	// version knows the current members.
-	since ConfigVersion
 }
 
-func (m *membershipState) init(c *Core) {
-	m.configured = map[NodeID]bool{}
-	for _, p := range c.opt.Peers {
-		m.configured[p.ID] = len(c.opt.PeerInfo) == 0
+func newMembershipState(opt Options) membershipState {
+	m := membershipState{configured: map[NodeID]bool{}, joinSent: opt.Now}
+	for _, p := range opt.Peers {
+		m.configured[p.ID] = len(opt.PeerInfo) == 0
 	}
-	if !c.hasConfig() {
-		m.learnedAddrs = maps.Clone(c.opt.LastAddrs)
+	if opt.State.Cfg.Version.Ver == 0 {
+		m.learnedAddrs = maps.Clone(opt.LastAddrs)
 	}
-	m.heard = map[NodeID]peerContact{}
-	m.joinSent = c.opt.Now
-	m.pingSent = c.opt.Now
-	c.recordMembers(c.opt.Now, Configuration{})
+	return m
 }
 
 func (m *membershipState) clone() membershipState {
 	d := *m
-	d.heard = maps.Clone(m.heard)
 	d.configured = maps.Clone(m.configured)
 	d.announced = maps.Clone(m.announced)
 	d.learnedAddrs = maps.Clone(m.learnedAddrs)
 	d.tokens = maps.Clone(m.tokens)
-	d.joinRequests = maps.Clone(m.joinRequests)
-	d.caughtUp = maps.Clone(m.caughtUp)
-	d.removals = maps.Clone(m.removals)
 	return d
 }
 
@@ -177,45 +100,91 @@ func (c *Core) recordMembers(now Instant, old Configuration) {
 		}
 	}
 	c.stale.pruneExits(c.hs.Cfg)
+	c.reach.setMembers(now, c.hs.Cfg)
+}
+
+// tickMembers performs the periodic membership work: automatic changes on the leader, and join requests and
+// reachability probes on any node.
+func (c *Core) tickMembers(now Instant) {
+	leads := c.isActiveLeader()
+	if leads {
+		c.autopilot.recordCaughtUp(c.clusterView(now))
+	}
 	if c.opt.Membership == nil {
 		return
 	}
-	for id, h := range c.mem.heard {
-		if m, ok := c.hs.Cfg.Member(id); !ok || m.Inc != h.inc {
-			delete(c.mem.heard, id)
+	if leads {
+		c.runAutopilot(now)
+	}
+	// Send join requests if this node's address has changed, so that the leader updates it. Also send them if no leader
+	// has been in contact for a long time, because this node may have been removed without being told (R26.11).
+	needsJoin := c.hasMoved() || c.leaderOverdue(now)
+	if needsJoin && now.SinceMin(c.mem.joinSent) >= 2*c.timing.MinElection {
+		c.mem.joinSent = now
+		c.sendJoins()
+	}
+	if !c.hasConfig() {
+		return
+	}
+	for _, id := range c.reach.duePings(now, c.timing.MinElection) {
+		c.sendWhenDurable(id, Message{Type: MsgPing}, false)
+	}
+}
+
+// clusterView collects what this leader knows about the members, for the [autopilot].
+func (c *Core) clusterView(now Instant) clusterView {
+	v := clusterView{now: now, leader: c.hs.ID, cfg: c.hs.Cfg, awaitsVoters: c.hook.AwaitsVoters()}
+	if c.opt.Membership != nil {
+		v.Membership = *c.opt.Membership
+	}
+	for _, m := range c.hs.Cfg.Members {
+		if m.ID != c.hs.ID {
+			v.others = append(v.others, memberView{
+				Member:     m,
+				ack:        c.tracker.ack(m.ID),
+				responding: c.tracker.recentlyAcked(now, m.ID),
+				sinceAck:   c.tracker.timeSinceAck(now, m.ID),
+				unheard:    c.reach.isSilent(now, m.ID),
+				hasData:    !m.Voter && c.hook.CaughtUp(m.ID),
+				outdated:   m.Voter && c.hook.Outdated(m.ID),
+			})
 		}
 	}
-	// Treat a new member as if it had just been heard from. This node was not tracking it before, and would otherwise
-	// immediately report it as unreachable.
-	for _, m := range c.hs.Cfg.Members {
-		if _, ok := c.mem.heard[m.ID]; !ok && m.ID != c.hs.ID {
-			c.mem.heard[m.ID] = peerContact{m.Inc, now}
+	return v
+}
+
+// runAutopilot makes the first automatic membership change that is allowed. It makes at most one, because a majority
+// must store each configuration before the next is installed (R14). A later tick retries the others.
+func (c *Core) runAutopilot(now Instant) {
+	c.autopilot.expireJoins(now)
+	if c.checkSettled() != nil {
+		return
+	}
+	changes := c.autopilot.proposeChanges(c.clusterView(now))
+	if c.hasMoved() {
+		changes = append([]Change{{Kind: ChangeMove, Member: Member{ID: c.hs.ID, Addr: c.opt.Addr}}}, changes...)
+	}
+	for _, ch := range changes {
+		if c.Reconfigure(now, ch) == nil {
+			return
 		}
 	}
 }
 
-// reachableMembers returns the members that this node has heard from within [Membership.DemoteAfter]. A follower sends
-// this list to the leader, which does not demote a voter that another voter can still reach (R16).
+// SetPaused pauses or resumes the automatic membership changes that this node makes as the leader (R16). Elections and
+// explicitly requested changes are not affected. Two kinds of automatic change also continue during a pause:
 //
-// The second result is false if this node does not track reachability. The leader then assumes that this node can reach
-// every member.
-func (c *Core) reachableMembers(now Instant) ([]NodeID, bool) {
-	if k := c.opt.Membership; k == nil || k.DemoteAfter <= 0 {
-		return nil, false
-	}
-	var out []NodeID
-	for _, m := range c.hs.Cfg.Members {
-		if m.ID != c.hs.ID && !c.isSilentLocally(now, m.ID) {
-			out = append(out, m.ID)
-		}
-	}
-	return out, true
-}
+//   - changes that the application needs to make progress (see [Hook.AwaitsVoters]), and
+//   - address updates, because two members that have both moved could not find each other without them.
+func (c *Core) SetPaused(paused bool) { c.autopilot.paused = paused }
 
-// isSilentLocally reports whether this node has received no message from a member for [Membership.DemoteAfter].
-func (c *Core) isSilentLocally(now Instant, id NodeID) bool {
-	k := c.opt.Membership
-	return k != nil && k.DemoteAfter > 0 && now.SinceMin(c.mem.heard[id].at) >= k.DemoteAfter
+// PendingVotes returns the members that this leader may soon promote or demote automatically. These are the responding
+// learners that will be promoted once they have caught up (R17), and the next voter to be demoted, if any (R16).
+func (c *Core) PendingVotes(now Instant) []NodeID {
+	if c.role != RoleLeader || c.opt.Membership == nil {
+		return nil
+	}
+	return c.autopilot.pendingVotes(c.clusterView(now))
 }
 
 // Reconfigure makes a membership change on the leader, and emits [EventReconfigured]. It returns before the new
@@ -234,11 +203,16 @@ func (c *Core) reconfigure(now Instant, ch Change) error {
 	if err := c.checkSettled(); err != nil {
 		return err
 	}
-	ms, err := c.nextMembers(now, ch)
+	ms, err := c.hs.Cfg.nextMembers(c.hs.ID, ch)
 	if err != nil {
 		return err
 	}
-	admissions, err := c.nextAdmissions(ch)
+	if ch.Kind == ChangePromote {
+		if err := c.autopilot.checkPromotion(c.clusterView(now), ch.Member.ID); err != nil {
+			return err
+		}
+	}
+	admissions, err := c.hs.Cfg.nextAdmissions(ch, c.mem.configured)
 	if err != nil {
 		return err
 	}
@@ -297,103 +271,6 @@ func (c *Core) checkSettled() error {
 	return nil
 }
 
-// nextMembers returns the members that would result from a change, or an error if the change is not allowed.
-func (c *Core) nextMembers(now Instant, ch Change) ([]Member, error) {
-	ms := slices.Clone(c.hs.Cfg.Members)
-	i := slices.IndexFunc(ms, func(m Member) bool { return m.ID == ch.Member.ID })
-	// The leader counts itself towards every majority, so it must remain a voter. The only change that it can make to
-	// itself is a new address (R14).
-	if ch.Member.ID == c.hs.ID && ch.Kind != ChangeMove {
-		plainInvitation := ch.Kind == ChangeInvite && ch.Info == ""
-		if ch.Kind == ChangePromote || plainInvitation {
-			return nil, ErrNoChange // this node is a voter already
-		}
-		return nil, ErrSelf
-	}
-	if ch.Kind == ChangeAdd {
-		return addLearner(ms, i, ch.Member)
-	}
-	if ch.Kind == ChangeInvite {
-		return ms, nil // only the admissions change
-	}
-	// Removing a node that is not a member changes only its [Admission], the record of whether it may join. This
-	// withdraws an unused invitation, or erases the [Admission.Info] of a node that was removed earlier.
-	admission, _ := c.hs.Cfg.Admission(ch.Member.ID)
-	if ch.Kind == ChangeRemove && i < 0 && admission.State != 0 {
-		if admission.State == AdmissionRemoved && admission.Info == "" {
-			return nil, ErrNoChange
-		}
-		return ms, nil
-	}
-
-	// The remaining kinds of change require an existing member. If the change names a data directory ([Member.Inc]), it
-	// must match, so that a request meant for a node's old directory does not affect its replacement.
-	if i < 0 || (ch.Member.Inc != (Inc{}) && ms[i].Inc != ch.Member.Inc) {
-		return nil, fmt.Errorf("%w: %s", ErrNotMember, ch.Member.ID)
-	}
-	switch ch.Kind {
-	case ChangePromote:
-		if ms[i].Voter {
-			return nil, ErrNoChange
-		}
-		// A new voter can increase the size of the majority. If it is too far behind to acknowledge new data, commits
-		// could stall (R17).
-		if !c.isCaughtUp(now, ms[i].ID) {
-			return nil, ErrNotCaughtUp
-		}
-		since, ok := c.mem.caughtUp[ms[i].ID]
-		if !ok || now.SinceMin(since) < c.promotionDelay() {
-			return nil, fmt.Errorf("%w: %s caught up only a moment ago", ErrReconfiguring, ms[i].ID)
-		}
-		ms[i].Voter = true
-	case ChangeDemote:
-		if !ms[i].Voter {
-			return nil, ErrNoChange
-		}
-		ms[i].Voter = false
-	case ChangeLeave:
-		if !ms[i].Voter && admission.State == AdmissionNoVote {
-			return nil, ErrNoChange
-		}
-		ms[i].Voter = false
-	case ChangeRemove:
-		ms = slices.Delete(ms, i, i+1)
-	case ChangeMove:
-		if ch.Member.Addr == "" || ms[i].Addr == ch.Member.Addr {
-			return nil, ErrNoChange
-		}
-		ms[i].Addr = ch.Member.Addr
-	default:
-		return nil, fmt.Errorf("%w: %v", ErrNoChange, ch.Kind)
-	}
-	return ms, nil
-}
-
-// addLearner adds m to the members ms as a learner. i is the index of the existing member with the same id, or negative
-// if there is none.
-func addLearner(ms []Member, i int, m Member) ([]Member, error) {
-	m.Voter = false
-	if m.ID == "" || m.Inc == (Inc{}) || m.Addr == "" {
-		return nil, fmt.Errorf("%w: a new member requires an id, an incarnation and an address", ErrNotMember)
-	}
-	if i < 0 {
-		if len(ms) >= MaxMembers {
-			return nil, fmt.Errorf("%w: the cluster already has %d members", ErrTooManyMembers, len(ms))
-		}
-		return append(ms, m), nil
-	}
-	if ms[i].Inc == m.Inc {
-		return nil, ErrNoChange
-	}
-	// A node with a new data directory may replace the member with the same id only if that member is a learner.
-	// Replacing a voter takes separate changes, starting with its demotion (R26.10).
-	if ms[i].Voter {
-		return nil, ErrStillVoter
-	}
-	ms[i] = m
-	return ms, nil
-}
-
 // installConfig makes next the leader's configuration, and schedules its write. As in Raft, a configuration does not
 // have to be committed before it takes effect.
 //
@@ -406,7 +283,6 @@ func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 	invariant(voterDifference(old, next) <= 1, "R14: %v of %s changes more than one voter", ch.Kind, ch.Member.ID)
 	invariant(next.IsVoter(c.hs.ID), "R14: the leader would lose its vote")
 	c.hs.Cfg = next
-	c.mem.since = next.Version
 	c.dirty = true
 	c.nextWrite.installed = true
 	id := ch.Member.ID
@@ -415,37 +291,11 @@ func (c *Core) installConfig(now Instant, next Configuration, ch Change) {
 		// an empty data directory does not inherit them.
 		c.tracker.forget(id)
 	}
-	// The change completes any join request from the affected node, unless it is a demotion. A demotion is only the
-	// first step in replacing a voter that has lost its disk, so the request is still needed. See
-	// [Core.processNextJoin].
-	if ch.Kind != ChangeDemote {
-		delete(c.mem.joinRequests, id)
-	}
-	delete(c.mem.caughtUp, id)
-	// Pending requests to demote or remove a voter were checked against the old set of voters, so they must start over.
-	c.mem.removals = nil
+	c.autopilot.recordChange(ch, next.Version)
 	c.recordMembers(now, old)
 	c.emitEvent(Event{Kind: EventReconfigured, Peer: id, Cfg: next.Version, Detail: ch.Kind.String()})
 	c.emitEvent(Event{Kind: EventConfig, Cfg: next.Version})
 	c.notifyHook(now)
-}
-
-// voterDifference counts the voters that are in only one of the two configurations. Members with the same id but
-// different data directories count as different voters.
-func voterDifference(a, b Configuration) int {
-	n := 0
-	count := func(x, y Configuration) {
-		for _, m := range x.Members {
-			o, ok := y.Member(m.ID)
-			votesInBoth := ok && o.Voter && o.Inc == m.Inc
-			if m.Voter && !votesInBoth {
-				n++
-			}
-		}
-	}
-	count(a, b)
-	count(b, a)
-	return n
 }
 
 // setBounded sets m[id] to v and returns the map, which it allocates if necessary. Nodes that are not members can cause

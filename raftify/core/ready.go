@@ -295,6 +295,8 @@ func (c *Core) Clone(h Hook) *Core {
 	}
 	d.boot = c.boot.clone()
 	d.mem = c.mem.clone()
+	d.autopilot = c.autopilot.clone()
+	d.reach = c.reach.clone()
 	d.register.results = slices.Clone(c.register.results)
 	d.register.requests = slices.Clone(c.register.requests)
 	d.startupCheck = c.startupCheck.clone()

@@ -1,9 +1,6 @@
 package core
 
-import (
-	"fmt"
-	"slices"
-)
+import "fmt"
 
 // pendingRemoval is a request to demote or remove a voter. It is waiting for a majority of the remaining voters to
 // prove that they are alive, by acknowledging the heartbeat with the sequence number [pendingRemoval.seq].
@@ -12,6 +9,64 @@ type pendingRemoval struct {
 	seq               uint64
 	at                Instant
 	requestedByMember bool // the voter itself asked to leave, so [Core.finishLeaves] completes the change
+}
+
+// confirmRemoval checks that the voters in next, the configuration that would result from ch, are alive. If isNew is
+// true, the caller must send the heartbeat with the sequence number round. err is nil once a majority of those voters
+// has acknowledged that heartbeat.
+func (a *autopilot) confirmRemoval(v clusterView, ch Change, next Configuration, round uint64) (isNew bool, err error) {
+	id := ch.Member.ID
+	r, ok := a.removals[id]
+	// Ask for a fresh heartbeat if this is a new request. Also do so if an earlier request was abandoned, because its
+	// acknowledgements no longer show that the voters are alive.
+	isNew = !ok || r.kind != ch.Kind || v.now.SinceMin(r.at) > 2*a.timeout
+	if isNew {
+		responding := func(voter NodeID) bool {
+			m, _ := v.member(voter)
+			return voter == v.leader || m.responding
+		}
+		if !next.HasQuorum(responding) {
+			return false, ErrUnsafe
+		}
+		r = pendingRemoval{kind: ch.Kind, seq: round, at: v.now}
+		a.removals = setBounded(a.removals, id, r)
+	}
+	// An outdated voter (see [Hook.Outdated]) responds to heartbeats but cannot acknowledge new data, so it normally
+	// does not count towards the remaining majority. It does count if the voter being removed is outdated too, because
+	// removing that voter makes nothing worse.
+	removed, _ := v.member(id)
+	confirmed := func(voter NodeID) bool {
+		m, _ := v.member(voter)
+		return voter == v.leader || m.ack.seq >= r.seq && (removed.outdated || !m.outdated)
+	}
+	switch {
+	case next.HasQuorum(confirmed):
+		delete(a.removals, id)
+		return isNew, nil
+	case v.now.SinceMin(r.at) > a.timeout:
+		delete(a.removals, id)
+		return isNew, ErrUnsafe
+	}
+	return isNew, fmt.Errorf("%w: %d of the %d remaining voters have responded so far",
+		ErrReconfiguring, next.CountVoters(confirmed), len(next.Voters()))
+}
+
+// recordLeave records that the voter id has itself requested its pending demotion, if there is one.
+func (a *autopilot) recordLeave(id NodeID) {
+	if r, ok := a.removals[id]; ok {
+		r.requestedByMember = true
+		a.removals[id] = r
+	}
+}
+
+// pendingLeaves returns the voters that have asked to leave within the last election timeout, sorted.
+func (a *autopilot) pendingLeaves(now Instant) (ids []NodeID) {
+	for _, id := range sortedKeys(a.removals) {
+		if r := a.removals[id]; r.requestedByMember && now.SinceMin(r.at) <= a.timeout {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // ReconfigureConfirmed is like [Core.Reconfigure], with an extra check for changes that an operator or a member has
@@ -32,63 +87,27 @@ func (c *Core) reconfigureConfirmed(now Instant, ch Change) error {
 	if err := c.checkSettled(); err != nil {
 		return err
 	}
-	ms, err := c.nextMembers(now, ch)
+	ms, err := c.hs.Cfg.nextMembers(c.hs.ID, ch)
 	if err != nil {
 		return err
 	}
-	voter := func(m Member) bool { return m.ID == ch.Member.ID && m.Voter }
-	if slices.ContainsFunc(c.hs.Cfg.Members, voter) && !slices.ContainsFunc(ms, voter) {
-		if err := c.confirmRemoval(now, ch, NewConfig(c.hs.Cfg.Version, ms)); err != nil {
+	if next := NewConfig(c.hs.Cfg.Version, ms); c.hs.Cfg.IsVoter(ch.Member.ID) && !next.IsVoter(ch.Member.ID) {
+		isNew, err := c.autopilot.confirmRemoval(c.clusterView(now), ch, next, c.tracker.nextRound())
+		if isNew {
+			c.broadcastHeartbeat(now)
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return c.Reconfigure(now, ch)
 }
 
-// confirmRemoval checks that the voters in next, the configuration that would result from ch, are alive. The first call
-// sends a heartbeat. Calls return nil once a majority of those voters has acknowledged it.
-func (c *Core) confirmRemoval(now Instant, ch Change, next Configuration) error {
-	id := ch.Member.ID
-	a, ok := c.mem.removals[id]
-	// Send a fresh heartbeat if this is a new request. Also do so if an earlier request was abandoned, because its
-	// acknowledgements no longer show that the voters are alive.
-	if !ok || a.kind != ch.Kind || now.SinceMin(a.at) > 2*c.timing.MinElection {
-		if !c.tracker.quorumActive(now, next) {
-			return ErrUnsafe
-		}
-		a = pendingRemoval{kind: ch.Kind, seq: c.tracker.nextRound(), at: now}
-		c.mem.removals = setBounded(c.mem.removals, id, a)
-		c.broadcastHeartbeat(now)
-	}
-	// An outdated voter (see [Hook.Outdated]) responds to heartbeats but cannot acknowledge new data, so it normally
-	// does not count towards the remaining majority. It does count if the voter being removed is outdated too, because
-	// removing that voter makes nothing worse.
-	outdatedCounts := c.hook.Outdated(id)
-	confirmed := func(v NodeID) bool {
-		return v == c.hs.ID || c.tracker.ack(v).seq >= a.seq && (outdatedCounts || !c.hook.Outdated(v))
-	}
-	switch {
-	case next.HasQuorum(confirmed):
-		delete(c.mem.removals, id)
-		return nil
-	case now.SinceMin(a.at) > c.timing.MinElection:
-		delete(c.mem.removals, id)
-		return ErrUnsafe
-	}
-	return fmt.Errorf("%w: %d of the %d remaining voters have responded so far",
-		ErrReconfiguring, next.CountVoters(confirmed), len(next.Voters()))
-}
-
 // finishLeaves demotes a voter that has asked to leave, once a majority of the remaining voters has acknowledged a
 // heartbeat sent after the request.
 func (c *Core) finishLeaves(now Instant) {
-	for _, id := range sortedKeys(c.mem.removals) {
-		a := c.mem.removals[id]
-		if !a.requestedByMember || now.SinceMin(a.at) > c.timing.MinElection {
-			continue
-		}
-		err := c.ReconfigureConfirmed(now, Change{Kind: ChangeDemote, Member: Member{ID: id}})
-		if err == nil {
+	for _, id := range c.autopilot.pendingLeaves(now) {
+		if c.ReconfigureConfirmed(now, Change{Kind: ChangeDemote, Member: Member{ID: id}}) == nil {
 			return
 		}
 	}

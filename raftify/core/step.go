@@ -194,9 +194,7 @@ func (c *Core) checkSender(now Instant, h Header, cfg *Configuration, response b
 	}
 
 	// The sender has passed all checks, so record the contact.
-	if c.opt.Membership != nil {
-		c.mem.heard[h.From] = peerContact{h.Inc, now}
-	}
+	c.reach.recordContact(now, h.From, h.Inc)
 	if c.mem.announced[h.From].inc != h.Inc {
 		// The member is evidently still running with its original data directory. Forget any join request from a
 		// different directory under the same id, so that [Core.LostVoters] does not report the member.
@@ -426,7 +424,7 @@ func (c *Core) ackHeartbeat(now Instant) {
 		// leader's own (R21).
 		Attachment: binary.BigEndian.AppendUint64(nil, uint64(c.timing.LeaseDuration())),
 	}
-	ack.Reachable, ack.OK = c.reachableMembers(now)
+	ack.Reachable, ack.OK = c.reach.reachable(now)
 	c.send(c.leader, ack)
 	// Forget the heartbeat, unless a newer configuration is still being written. In that case the heartbeat will be
 	// acknowledged again to report the new version.

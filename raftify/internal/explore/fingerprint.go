@@ -53,7 +53,7 @@ func rules(t core.Timing) map[string]rule {
 		"startupCheck.start":       {maxAge: t.MinElection, during: checkingDir},
 		"startupCheck.last":        {maxAge: t.Heartbeat, during: checkingDir},
 		"peerContact.at":           {maxAge: t.MinElection},
-		"membershipState.pingSent": {maxAge: t.MinElection},
+		"reachability.pingSent":    {maxAge: t.MinElection},
 		"membershipState.joinSent": {maxAge: 2 * t.MinElection},
 		"pendingRemoval.at":        {maxAge: 2 * t.MinElection},
 	}
@@ -64,6 +64,7 @@ func rules(t core.Timing) map[string]rule {
 	}
 	only(never, "Core", "opt", "timing")                   // constant
 	only(never, "ackTracker", "self", "timing")            // constant
+	only(never, "reachability", "self")                    // constant
 	only(never, "Core", "hook")                            // see identity
 	only(never, "staleDetector", "sign", "heartbeat")      // constant
 	only(never, "staleDetector", "first", "own", "sentAt") // used only with Options.Membership
@@ -75,7 +76,7 @@ func rules(t core.Timing) map[string]rule {
 	only(candidate|leader, "Core", "votes")
 	only(leader, "Core", "wantsMoreVotes", "votesReported", "takingOver", "leaseRevoked", "progressAt", "transfer")
 	only(leader, "ackTracker", "electedAt", "lastSent", "sent", "acks", "readRounds")
-	only(leader, "membershipState", "since")
+	only(leader, "autopilot", "since")
 	return all
 }
 

@@ -1,0 +1,77 @@
+package core
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// reachability tracks which members this node can reach. Each heartbeat acknowledgement lists them, and the leader does
+// not demote a voter that another voter can still reach (R16).
+type reachability struct {
+	self        NodeID
+	demoteAfter time.Duration          // see [Membership.DemoteAfter]; nothing is tracked unless it is positive
+	heard       map[NodeID]peerContact // when this node last accepted a message from each other member
+	pingSent    Instant                // when this node last pinged the members that it had not heard from
+}
+
+// peerContact records when this node last accepted a message from a member, and which data directory ([Inc]) the member
+// was using.
+type peerContact struct {
+	inc Inc
+	at  Instant
+}
+
+func (r *reachability) clone() reachability {
+	d := *r
+	d.heard = maps.Clone(r.heard)
+	return d
+}
+
+// recordContact records that this node has accepted a message from a member.
+func (r *reachability) recordContact(now Instant, id NodeID, inc Inc) {
+	if r.demoteAfter > 0 {
+		r.heard[id] = peerContact{inc, now}
+	}
+}
+
+// setMembers starts tracking the members of cfg, and forgets all other nodes.
+func (r *reachability) setMembers(now Instant, cfg Configuration) {
+	maps.DeleteFunc(r.heard, func(id NodeID, h peerContact) bool { return !cfg.contains(id, h.inc) })
+	// Treat a new member as if it had just been heard from. This node was not tracking it before, and would otherwise
+	// immediately report it as unreachable.
+	for _, m := range cfg.Members {
+		if _, ok := r.heard[m.ID]; !ok && m.ID != r.self {
+			r.recordContact(now, m.ID, m.Inc)
+		}
+	}
+}
+
+// isSilent reports whether this node has received no message from a member for [Membership.DemoteAfter].
+func (r *reachability) isSilent(now Instant, id NodeID) bool {
+	return r.demoteAfter > 0 && now.SinceMin(r.heard[id].at) >= r.demoteAfter
+}
+
+// reachable returns the members that are not silent, sorted. known is false if this node does not track reachability.
+// The leader then assumes that this node can reach every member.
+func (r *reachability) reachable(now Instant) (ids []NodeID, known bool) {
+	for id := range r.heard {
+		if !r.isSilent(now, id) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids, r.demoteAfter > 0
+}
+
+// duePings returns, once per interval, the members that this node has not heard from for that long. Followers rarely
+// talk to each other, so their lists would be incomplete without pings.
+func (r *reachability) duePings(now Instant, interval time.Duration) []NodeID {
+	if r.demoteAfter <= 0 || now.SinceMin(r.pingSent) < interval {
+		return nil
+	}
+	r.pingSent = now
+	return slices.DeleteFunc(sortedKeys(r.heard), func(id NodeID) bool {
+		return now.SinceMin(r.heard[id].at) < interval
+	})
+}
