@@ -264,9 +264,9 @@ func (a *autopilot) isSilent(v clusterView, m memberView) bool {
 	if v.DemoteAfter <= 0 || m.sinceAck < v.DemoteAfter {
 		return false
 	}
-	// The voter has stopped acknowledging heartbeats. Check that it has not sent any other messages either, to this leader
-	// or to other voters. A voter that does not track reachability is assumed to reach it, so that nobody is demoted in
-	// case of doubt.
+	// The voter has stopped acknowledging heartbeats. Check that it has not sent any other messages either, to this
+	// leader or to other voters. A voter that does not track reachability is assumed to reach it, so that nobody is
+	// demoted in case of doubt.
 	reaches := func(o memberView) bool {
 		return o.Voter && o.ID != m.ID && o.responding &&
 			(!o.ack.reachableKnown || slices.Contains(o.ack.reachable, m.ID))

@@ -26,13 +26,6 @@ type ExitNotice struct {
 // String describes the process that has exited, for logs.
 func (n ExitNotice) String() string { return fmt.Sprintf("run %d of %s (%v)", n.Boot, n.ID, n.Inc) }
 
-// nodeRun identifies a run: one execution of a node's process, from start to exit.
-type nodeRun struct {
-	id            NodeID
-	inc           Inc
-	boot, session uint64
-}
-
 // highWaterMark converts the notice to a [HighWaterMark], for use in detecting restored data directories. The result
 // only identifies the exited process and its boot number, because a notice says nothing about terms or data.
 func (n ExitNotice) highWaterMark() HighWaterMark {
@@ -42,16 +35,6 @@ func (n ExitNotice) highWaterMark() HighWaterMark {
 // ExitNotice returns an unsigned notice for the current process. It must not be sent until the process has exited.
 func (c *Core) ExitNotice() ExitNotice {
 	return ExitNotice{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}
-}
-
-// provesExit reports whether the notice d proves that the process s has exited. The notice must name exactly that
-// process. A notice with a higher boot number does not prove that s is an earlier process, because boot numbers go back
-// when a node rejoins the cluster with a restored data directory (R26.10).
-func (c *Core) provesExit(d ExitNotice, s nodeRun) bool {
-	if d.ID != s.id || d.Inc != s.inc {
-		return false
-	}
-	return d.Boot == s.boot && d.Session == s.session
 }
 
 // onExitNotice handles a notice that a node's process has exited. The signature has already been verified. If the
@@ -91,14 +74,9 @@ func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 		// backup that starts with the same boot number can then be detected (R3.3).
 		_ = c.checkRun(s)
 	}
-	// Stop protecting the leader's lease only if the notice is for the exact process that sent the last heartbeat. A
-	// notice for an earlier process of the same node says nothing about the current lease (R23).
-	if c.stickinessLifted || !c.provesExit(d, c.stickyTo) {
-		return nil
+	if c.contact.recordExit(d) {
+		c.campaignAfterExit(now, d.ID, direct)
 	}
-	c.stickinessLifted = true
-	c.notice = &d
-	c.campaignAfterExit(now, d.ID, direct)
 	return nil
 }
 
@@ -117,7 +95,7 @@ func (c *Core) campaignAfterExit(now Instant, id NodeID, direct bool) {
 		return
 	}
 	c.timer = timer{now, time.Duration(c.campaignOrder(id)) * c.campaignStagger()}
-	if left := c.stickyTimeLeft(now); left > 0 {
+	if left := c.contact.stickyTimeLeft(now, c.timing); left > 0 {
 		// Wait until this node is willing to vote again. The other voters received the last heartbeat at about the same
 		// time, so they would refuse an earlier request too.
 		c.timer.after += left + c.timing.Epsilon
@@ -156,7 +134,7 @@ func (c *Core) campaignStagger() time.Duration { return c.timing.Heartbeat / 4 }
 // maybeCampaign starts a pre-vote before the election timeout, if the leader seems to have exited and it is this node's
 // turn to campaign.
 func (c *Core) maybeCampaign(now Instant) {
-	if !c.leaderSeemsDown() || !c.mayCampaignEarly() {
+	if !c.contact.leaderSeemsDown() || !c.mayCampaignEarly() {
 		return
 	}
 	if !c.campaignHoldoff.expired(now) || !c.mayCampaign() {
@@ -182,23 +160,12 @@ func (c *Core) maybeCampaign(now Instant) {
 // connections.
 func (c *Core) Suspect(now Instant, id NodeID) {
 	isLeader := id != "" && id == c.leader
-	if isLeader && c.role == RoleFollower && !c.leaderSeemsDown() {
-		c.unreachable = true
+	if isLeader && c.role == RoleFollower && !c.contact.leaderSeemsDown() {
+		c.contact.unreachable = true
 		c.emitEvent(Event{Kind: EventSuspected, Peer: id})
 		c.campaignAfterExit(now, id, true)
 	}
 	c.runCommands(now)
-}
-
-// recordLeaderContact records the arrival of a heartbeat, which restarts the period in which this node refuses to vote.
-// It also clears any earlier sign that the leader has exited, because acknowledging this heartbeat renews the sender's
-// lease.
-func (c *Core) recordLeaderContact(now Instant, h Header) {
-	c.lastContact = now
-	c.stickyTo = nodeRun{h.From, h.Inc, h.Boot, h.Session}
-	c.stickinessLifted = false
-	c.notice = nil
-	c.unreachable = false
 }
 
 // isFromExitedRun reports whether a message comes from a process that is known to have exited (see [ExitNotice]). Such

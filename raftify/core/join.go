@@ -55,7 +55,7 @@ func (c *Core) hasMoved() bool {
 // leaderOverdue reports whether this node has received no heartbeat for four election timeouts, which is longer than an
 // election normally takes. It is always false on the leader.
 func (c *Core) leaderOverdue(now Instant) bool {
-	return c.role != RoleLeader && now.SinceMin(c.lastContact) >= 4*c.timing.MinElection
+	return c.role != RoleLeader && now.SinceMin(c.contact.at) >= 4*c.timing.MinElection
 }
 
 // LostVoters returns the voters that appear to have lost their disks, because they are asking to join with a new data

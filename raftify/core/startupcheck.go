@@ -100,8 +100,8 @@ func (s *startupCheck) tick(now Instant, t Timing, others []NodeID) (v startupVe
 	}
 	if s.last == (Instant{}) || now.SinceMin(s.last) >= t.Heartbeat/2 {
 		s.last = now
-		// This check can end sooner if a member responds after finishing its own check. Until one does, ask even the members
-		// that have already responded, because they may have finished since.
+		// This check can end sooner if a member responds after finishing its own check. Until one does, ask even the
+		// members that have already responded, because they may have finished since.
 		v.ask = others
 		if s.vouched {
 			v.ask = s.pending(others)

@@ -379,7 +379,7 @@ func (c *Core) stepHeartbeat(now Instant, m Message) error {
 	if !c.acceptLeader(now, m.From) {
 		return dropErrorf("this node does not follow %s in term %d", m.From, m.Term)
 	}
-	c.recordLeaderContact(now, m.Header)
+	c.contact.recordHeartbeat(now, m.Header)
 	c.resetHeartbeatTimer(now)
 	c.hook.LeaderHeartbeat(now, m.From, m.Term, m.Attachment)
 	c.heartbeat = receivedHeartbeat{term: m.Term, seq: m.Seq}

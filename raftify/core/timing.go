@@ -111,7 +111,7 @@ func (c *Core) NextTick(now Instant) time.Duration {
 		left = min(c.timing.Heartbeat-now.SinceMax(c.tracker.lastSent), c.timing.QuorumTimeout()-now.SinceMax(at))
 	// This case also covers a follower whose leader has refused a connection, because [Core.Suspect] shortens the same
 	// election timer.
-	case c.role == RoleFollower && c.leader != "" && !c.stickinessLifted:
+	case c.role == RoleFollower && c.leader != "" && c.contact.notice == nil:
 		left = c.timer.after + c.hook.CampaignDelay() - now.SinceMin(c.timer.start)
 	default:
 		return least

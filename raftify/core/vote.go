@@ -26,9 +26,9 @@ func (c *Core) preCampaign(now Instant) {
 	}
 	reason := "no heartbeat in time"
 	switch {
-	case c.stickinessLifted:
+	case c.contact.notice != nil:
 		reason = "the leader has exited"
-	case c.unreachable:
+	case c.contact.unreachable:
 		reason = "the leader's host refuses connections"
 	}
 	c.emitEvent(Event{Kind: EventRole, Detail: reason})
@@ -59,7 +59,7 @@ func (c *Core) sendPreVotes(now Instant) {
 		if id != c.hs.ID && !c.grants[id] {
 			c.sendWhenDurable(id, Message{
 				Type: MsgPreVote, NextTerm: c.hs.Term + 1, Seq: c.roundSeq, Cfg: &cfg,
-				ExitNotice: c.notice,
+				ExitNotice: c.contact.notice,
 			}, false)
 		}
 	}
@@ -133,7 +133,7 @@ func (c *Core) stepPreVote(now Instant, m Message) error {
 // time to win. This is needed only when the leader seems to have exited: the voters then campaign in quick succession,
 // so this node would otherwise disrupt the other node's election.
 func (c *Core) postponeCampaignAfterExit(now Instant) {
-	if !c.leaderSeemsDown() || c.role != RoleFollower || c.fitness == Unable {
+	if !c.contact.leaderSeemsDown() || c.role != RoleFollower || c.fitness == Unable {
 		return
 	}
 	// Postpone the campaign only once, because a node that cannot win repeats its pre-vote requests forever. If the
@@ -224,7 +224,7 @@ func (c *Core) requestVotes() {
 	for _, id := range cfg.Voters() {
 		if _, ok := c.votes[id]; !ok {
 			c.sendWhenDurable(id,
-				Message{Type: MsgVote, Cfg: &cfg, TransferOf: c.transferOf, ExitNotice: c.notice}, false)
+				Message{Type: MsgVote, Cfg: &cfg, TransferOf: c.transferOf, ExitNotice: c.contact.notice}, false)
 		}
 	}
 }

@@ -46,7 +46,7 @@ func rules(t core.Timing) map[string]rule {
 	all := map[string]rule{
 		"Core.voteSeq":             {write: true},
 		"Core.dirtySeq":            {write: true},
-		"Core.lastContact":         {maxAge: t.MinElection},
+		"leaderContact.at":         {maxAge: t.MinElection},
 		"Core.roundStart":          {maxAge: t.MinElection, during: preCandidate},
 		"Core.preCampaignAt":       {maxAge: t.Heartbeat, during: preCandidate},
 		"Core.resend":              {maxAge: t.Heartbeat, during: preCandidate | candidate | leader},
