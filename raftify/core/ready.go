@@ -33,20 +33,18 @@ type hardStateWrite struct {
 	boot      ClusterID // if not zero, the write contains this node's promise to form the cluster that it proposed
 }
 
-// header returns the header for a message from this node to the given receiver.
-func (c *Core) header(to NodeID) Header {
+// Header returns the header for a message from this node to a peer. It contains the current term. The application must
+// put it on its own messages too.
+func (c *Core) Header(to NodeID) Header {
 	return Header{
 		ClusterID: c.hs.ClusterID, From: c.hs.ID, To: to, Inc: c.hs.Inc, Boot: c.hs.Boot,
 		Session: c.opt.Session, Term: c.hs.Term,
 	}
 }
 
-// Header returns the header that the application must put on a message to a peer. It contains the current term.
-func (c *Core) Header(to NodeID) Header { return c.header(to) }
-
 // withHeader returns m with its header filled in, ready to be sent to the given receiver.
 func (c *Core) withHeader(to NodeID, m Message) Message {
-	m.Header = c.header(to)
+	m.Header = c.Header(to)
 	// If this node was restored from a backup, the receiver must not adopt its configuration. Until the receiver has
 	// checked for that, attach a signed summary of this node's state at startup. See [Core.checkConfigSender] (R3.9).
 	if m.Cfg != nil && c.startupCheck.isWaitingFor(to) {

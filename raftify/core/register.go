@@ -74,6 +74,30 @@ func (c ChangeRegister) Apply(value, request []byte) (next []byte, err error) {
 	return next, nil
 }
 
+// applyBatch applies a batch of requests to value, so that they share a single write, and returns the result.
+//
+// A request is deferred to a later batch if it would overwrite the effect of an earlier request in this batch. The
+// leader responds to a request only when the stored value reflects it, so the earlier request would otherwise get no
+// response and be applied again.
+func (c ChangeRegister) applyBatch(value []byte, changes []registerRequest) []byte {
+	changes = changes[:min(len(changes), maxRegisterBatch)]
+	for i, r := range changes {
+		next, err := c.Apply(value, r.body)
+		if err != nil {
+			continue
+		}
+		kept := true
+		for _, earlier := range changes[:i] {
+			again, err := c.Apply(next, earlier.body)
+			kept = kept && err == nil && bytes.Equal(again, next)
+		}
+		if kept {
+			value = next
+		}
+	}
+	return value
+}
+
 // RegisterResult is the response to [Core.RequestRegister]. [RegisterResult.Value] is the result of a linearizable read
 // of [Configuration.Register]: at some moment after the request was made, it was the latest value that a majority had
 // durably agreed on.
@@ -91,9 +115,9 @@ type registerRequest struct {
 	seq   uint64
 	round uint64 // sequence number of the first heartbeat sent after the request arrived
 	body  []byte
-	// These two fields cache the result of [Core.changesRegister], and the configuration version for which it was
-	// computed. [Core.advanceRegister] runs after every message, and would otherwise call the application's function
-	// for every queued request each time.
+	// These two fields cache whether the request would change the value, and the configuration version for which that
+	// was computed. [Core.advanceRegister] runs after every message, and would otherwise call the application's
+	// function for every queued request each time.
 	evaluated ConfigVersion
 	changes   bool
 }
@@ -105,6 +129,33 @@ type register struct {
 	// The remaining fields are used only on the leader.
 	requests []registerRequest
 	pause    timer // register updates wait until this timer expires, to give a membership change its turn
+}
+
+// add queues a request, unless it is a retry of a queued request or the queue is full.
+func (g *register) add(r registerRequest) {
+	same := func(o registerRequest) bool { return o.from == r.from && o.seq == r.seq }
+	if !slices.ContainsFunc(g.requests, same) && len(g.requests) < maxRegisterRequests {
+		g.requests = append(g.requests, r)
+	}
+}
+
+// takeReads removes the requests that would not change the value in cfg from the queue, and returns them as reads. Such
+// a request is empty, has already been applied, or is refused. changes are the requests that stay in the queue.
+func (g *register) takeReads(cfg Configuration, change ChangeRegister) (changes, reads []registerRequest) {
+	for _, r := range g.requests {
+		if r.evaluated != cfg.Version {
+			next, err := change.Apply(cfg.Register, r.body)
+			r.evaluated = cfg.Version
+			r.changes = err == nil && !bytes.Equal(next, cfg.Register)
+		}
+		if r.changes {
+			changes = append(changes, r)
+		} else {
+			reads = append(reads, r)
+		}
+	}
+	g.requests = changes
+	return changes, reads
 }
 
 // RequestRegister submits a request to update the application's replicated value, [Configuration.Register]. An empty
@@ -120,7 +171,7 @@ func (c *Core) RequestRegister(now Instant, seq uint64, request []byte) error {
 	case len(request) > MaxRegisterBytes:
 		return ErrRegisterTooLong
 	case c.role == RoleLeader:
-		c.addRegisterRequest(c.hs.ID, seq, request)
+		c.register.add(registerRequest{from: c.hs.ID, seq: seq, round: c.tracker.nextRound(), body: request})
 		c.runCommands(now)
 	case c.leader != "":
 		c.sendAfterWrite(c.voteWriteSeq(), c.leader, Message{Type: MsgRegister, Seq: seq, Attachment: request}, false)
@@ -134,24 +185,12 @@ func (c *Core) stepRegister(m Message) error {
 	if c.role != RoleLeader || c.opt.ChangeRegister == nil {
 		return dropErrorf("register request from %s, but this node is not the leader or has no update function", m.From)
 	}
-	c.addRegisterRequest(m.From, m.Seq, m.Attachment)
+	c.register.add(registerRequest{from: m.From, seq: m.Seq, round: c.tracker.nextRound(), body: m.Attachment})
 	return nil
 }
 
 func (c *Core) stepRegisterResp(m Message) {
 	c.register.results = append(c.register.results, RegisterResult{m.Seq, m.Attachment})
-}
-
-func (c *Core) addRegisterRequest(from NodeID, seq uint64, body []byte) {
-	for _, r := range c.register.requests {
-		if r.from == from && r.seq == seq {
-			return // a retry of a request that is already queued
-		}
-	}
-	if len(c.register.requests) < maxRegisterRequests {
-		c.register.requests = append(c.register.requests,
-			registerRequest{from: from, seq: seq, round: c.tracker.nextRound(), body: body})
-	}
 }
 
 // advanceRegister serves the queued requests to read or update [Configuration.Register]. It does nothing until a
@@ -166,19 +205,7 @@ func (c *Core) advanceRegister(now Instant) {
 		return
 	}
 	value := c.hs.Cfg.Register
-	var changes, reads []registerRequest
-	for _, r := range c.register.requests {
-		if r.evaluated != c.hs.Cfg.Version {
-			r.evaluated = c.hs.Cfg.Version
-			r.changes = c.changesRegister(value, r)
-		}
-		if r.changes {
-			changes = append(changes, r)
-		} else {
-			reads = append(reads, r)
-		}
-	}
-	c.register.requests = changes
+	changes, reads := c.register.takeReads(c.hs.Cfg, c.opt.ChangeRegister)
 	for _, r := range reads {
 		// Before responding, wait for a majority to acknowledge a heartbeat that was sent after the request arrived.
 		// This proves that no newer leader had been elected by then, which could have decided a different value.
@@ -202,38 +229,7 @@ func (c *Core) advanceRegister(now Instant) {
 			return
 		}
 	}
-	c.installRegister(now, c.nextRegister(value, changes))
-}
-
-// changesRegister reports whether applying the request r would change value. That is not the case if r is a read, has
-// already been applied, or is refused.
-func (c *Core) changesRegister(value []byte, r registerRequest) bool {
-	next, err := c.opt.ChangeRegister.Apply(value, r.body)
-	return err == nil && !bytes.Equal(next, value)
-}
-
-// nextRegister applies a batch of requests to value, so that they share a single write, and returns the result.
-//
-// A request is deferred to a later batch if it would overwrite the effect of an earlier request in this batch. The
-// leader responds to a request only when the stored value reflects it, so the earlier request would otherwise get no
-// response and be applied again.
-func (c *Core) nextRegister(value []byte, changes []registerRequest) []byte {
-	changes = changes[:min(len(changes), maxRegisterBatch)]
-	for i, r := range changes {
-		next, err := c.opt.ChangeRegister.Apply(value, r.body)
-		if err != nil {
-			continue
-		}
-		kept := true
-		for _, earlier := range changes[:i] {
-			again, err := c.opt.ChangeRegister.Apply(next, earlier.body)
-			kept = kept && err == nil && bytes.Equal(again, next)
-		}
-		if kept {
-			value = next
-		}
-	}
-	return value
+	c.installRegister(now, c.opt.ChangeRegister.applyBatch(value, changes))
 }
 
 func (c *Core) sendRegisterResult(r registerRequest, value []byte) {
