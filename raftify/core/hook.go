@@ -137,14 +137,24 @@ func (c *Core) Process(now Instant) {
 	c.runCommands(now)
 }
 
-// runCommands executes the commands that the application has queued. It then advances any leadership transfer and any
-// requests from [Core.RequestRegister], which may have been waiting for the state to change.
+// runCommands ends a step. It executes the commands that the application has queued, and then advances any leadership
+// transfer and any requests from [Core.RequestRegister], which may have been waiting for the state to change.
 func (c *Core) runCommands(now Instant) {
 	c.runHookCommands(now)
 	if c.role == RoleLeader && c.transfer != nil {
 		c.advanceTransfer(now)
 	}
 	c.advanceRegister(now)
+	c.checkInvariants()
+}
+
+// checkInvariants panics if the step that is ending has lowered the term. The node could then vote twice in one term
+// (I2). A restart may lose a term that was not durable yet, but it also creates a new [Core].
+func (c *Core) checkInvariants() {
+	if c.hs.Term != c.checkedTerm {
+		invariant(c.hs.Term > c.checkedTerm, "I2: term fell from %d to %d", c.checkedTerm, c.hs.Term)
+		c.checkedTerm = c.hs.Term
+	}
 }
 
 // runHookCommands executes the commands that the application's [Hook] has queued, until none remain. Executing a

@@ -207,6 +207,36 @@ func TestForkingWritesPanic(t *testing.T) {
 	}
 }
 
+func TestStepThatGoesBackPanics(t *testing.T) {
+	own, other := forkedChains()
+	const commit, term = 2, 3
+	for name, tt := range map[string]struct {
+		bug  func(*Chain)
+		rule string
+	}{
+		"lower term":       {func(c *Chain) { c.Observe(at(0), core.Status{Term: term - 1}) }, "I2"},
+		"lower commit":     {func(c *Chain) { c.commit = refOf(own[commit-1]) }, "I12"},
+		"commit of a fork": {func(c *Chain) { c.commit = refOf(other[commit]) }, "I12"},
+	} {
+		for output, collect := range map[string]func(*Chain){
+			"Ready":    func(c *Chain) { c.Ready() },
+			"Commands": func(c *Chain) { c.Commands() },
+		} {
+			t.Run(name+"/"+output, func(t *testing.T) {
+				c := follower(t, own[:4], commit, 1, term)
+				collect(c)
+				tt.bug(c)
+				defer func() {
+					if got := fmt.Sprint(recover()); !strings.Contains(got, "invariant broken: "+tt.rule+":") {
+						t.Errorf("recovered %s, want a violation of %s", got, tt.rule)
+					}
+				}()
+				collect(c)
+			})
+		}
+	}
+}
+
 func TestCertificateMustMatchTheBlockHeight(t *testing.T) {
 	own, _ := forkedChains()
 	for height, want := range map[block.Height]int{4: 1, 9: 0} {
