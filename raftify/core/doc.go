@@ -37,7 +37,15 @@
 //
 // An election starts in vote.go, and continues with the takeover at [Core.maybeBecomeLeader]. tick.go contains the
 // timeouts that trigger it, and step.go decides which messages are accepted. leader.go implements heartbeats and the
-// lease. ready.go holds messages back until the state that they report is durable.
+// lease. ready.go holds messages back until the state that they report is durable. quorum.go defines a majority.
+//
+// Core sends the messages and changes the hard state. It leaves several decisions to types that own their state, take
+// values as input and never call back into it:
+//
+//   - [ackTracker] derives the leader's quorum and lease from the acknowledgements of its heartbeats.
+//   - [leaderContact] determines how long a follower is sticky.
+//   - [autopilot] proposes membership changes, and [reachability] tracks which members this node hears from.
+//   - [staleDetector] and [startupCheck] detect stale copies.
 //
 // # Guarantees
 //
