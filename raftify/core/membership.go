@@ -52,6 +52,13 @@ type Membership struct {
 	MaxVoters int
 }
 
+func (m *Membership) orZero() Membership {
+	if m == nil {
+		return Membership{}
+	}
+	return *m
+}
+
 // membershipState is what any node, leader or not, remembers about requests to join and to leave. It is lost in a
 // restart.
 type membershipState struct {
@@ -123,7 +130,7 @@ func (c *Core) tickMembers(now Instant) {
 		c.mem.joinSent = now
 		c.sendJoins()
 	}
-	if !c.hasConfig() {
+	if c.opt.Membership.DemoteAfter <= 0 || !c.hasConfig() {
 		return
 	}
 	for _, id := range c.reach.duePings(now, c.timing.MinElection) {
@@ -133,9 +140,9 @@ func (c *Core) tickMembers(now Instant) {
 
 // clusterView collects what this leader knows about the members, for the [autopilot].
 func (c *Core) clusterView(now Instant) clusterView {
-	v := clusterView{now: now, leader: c.hs.ID, cfg: c.hs.Cfg, awaitsVoters: c.hook.AwaitsVoters()}
-	if c.opt.Membership != nil {
-		v.Membership = *c.opt.Membership
+	v := clusterView{
+		Membership: c.opt.Membership.orZero(), now: now, leader: c.hs.ID, cfg: c.hs.Cfg,
+		awaitsVoters: c.hook.AwaitsVoters(),
 	}
 	for _, m := range c.hs.Cfg.Members {
 		if m.ID != c.hs.ID {
@@ -144,7 +151,7 @@ func (c *Core) clusterView(now Instant) clusterView {
 				ack:        c.tracker.ack(m.ID),
 				responding: c.tracker.recentlyAcked(now, m.ID),
 				sinceAck:   c.tracker.timeSinceAck(now, m.ID),
-				unheard:    c.reach.isSilent(now, m.ID),
+				unheard:    c.reach.isSilent(now, m.ID, v.DemoteAfter),
 				hasData:    !m.Voter && c.hook.CaughtUp(m.ID),
 				outdated:   m.Voter && c.hook.Outdated(m.ID),
 			})

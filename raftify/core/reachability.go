@@ -9,10 +9,9 @@ import (
 // reachability tracks which members this node can reach. Each heartbeat acknowledgement lists them, and the leader does
 // not demote a voter that another voter can still reach (R16).
 type reachability struct {
-	self        NodeID
-	demoteAfter time.Duration          // see [Membership.DemoteAfter]; nothing is tracked unless it is positive
-	heard       map[NodeID]peerContact // when this node last accepted a message from each other member
-	pingSent    Instant                // when this node last pinged the members that it had not heard from
+	self     NodeID
+	heard    map[NodeID]peerContact // the last message from each other member; nil if nothing is tracked
+	pingSent Instant                // when this node last pinged the members that it had not heard from
 }
 
 // peerContact records when this node last accepted a message from a member, and which data directory ([Inc]) the member
@@ -30,7 +29,7 @@ func (r *reachability) clone() reachability {
 
 // recordContact records that this node has accepted a message from a member.
 func (r *reachability) recordContact(now Instant, id NodeID, inc Inc) {
-	if r.demoteAfter > 0 {
+	if r.heard != nil {
 		r.heard[id] = peerContact{inc, now}
 	}
 }
@@ -47,27 +46,31 @@ func (r *reachability) setMembers(now Instant, cfg Configuration) {
 	}
 }
 
-// isSilent reports whether this node has received no message from a member for [Membership.DemoteAfter].
-func (r *reachability) isSilent(now Instant, id NodeID) bool {
-	return r.demoteAfter > 0 && now.SinceMin(r.heard[id].at) >= r.demoteAfter
+// isSilent reports whether this node has received no message from a member for the time limit, which is
+// [Membership.DemoteAfter].
+func (r *reachability) isSilent(now Instant, id NodeID, limit time.Duration) bool {
+	return limit > 0 && now.SinceMin(r.heard[id].at) >= limit
 }
 
-// reachable returns the members that are not silent, sorted. known is false if this node does not track reachability.
+// reachable returns the members that are not silent, sorted. known is false if limit disables demotions.
 // The leader then assumes that this node can reach every member.
-func (r *reachability) reachable(now Instant) (ids []NodeID, known bool) {
+func (r *reachability) reachable(now Instant, limit time.Duration) (ids []NodeID, known bool) {
+	if limit <= 0 {
+		return nil, false
+	}
 	for id := range r.heard {
-		if !r.isSilent(now, id) {
+		if !r.isSilent(now, id, limit) {
 			ids = append(ids, id)
 		}
 	}
 	slices.Sort(ids)
-	return ids, r.demoteAfter > 0
+	return ids, true
 }
 
 // duePings returns, once per interval, the members that this node has not heard from for that long. Followers rarely
 // talk to each other, so their lists would be incomplete without pings.
 func (r *reachability) duePings(now Instant, interval time.Duration) []NodeID {
-	if r.demoteAfter <= 0 || now.SinceMin(r.pingSent) < interval {
+	if now.SinceMin(r.pingSent) < interval {
 		return nil
 	}
 	r.pingSent = now

@@ -424,7 +424,7 @@ func (c *Core) ackHeartbeat(now Instant) {
 		// leader's own (R21).
 		Attachment: binary.BigEndian.AppendUint64(nil, uint64(c.timing.LeaseDuration())),
 	}
-	ack.Reachable, ack.OK = c.reach.reachable(now)
+	ack.Reachable, ack.OK = c.reach.reachable(now, c.opt.Membership.orZero().DemoteAfter)
 	c.send(c.leader, ack)
 	// Forget the heartbeat, unless a newer configuration is still being written. In that case the heartbeat will be
 	// acknowledged again to report the new version.
