@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/baton-ha/baton/config/settings"
+	"github.com/baton-ha/baton/raftify/core"
 )
 
 // ChangedPeers returns the sorted ids of the nodes that only one of c.Peers and members lists, or for which they list
@@ -71,7 +72,7 @@ func InheritSizes(e *Election, member Election, peers int) {
 		e.MaxVoters = InitialMaxVoters(peers)
 	}
 	// The default of Expect grows with the list, but all nodes should name the same initial members (R26.1).
-	e.Expect = min(max(member.Expect, peers/2+1), peers)
+	e.Expect = min(max(member.Expect, core.Majority(peers)), peers)
 
 	defaults := Election{}.WithDefaults(peers)
 	if e.MaxVoters == defaults.MaxVoters {

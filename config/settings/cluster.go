@@ -119,9 +119,9 @@ func (e Election) Check(p *Problems, peers int) {
 	case e.MaxVoters < peers || e.MaxVoters > MaxNodes:
 		p.Add("election.max_voters", e.MaxVoters, "%d (the number of peers) to %d", peers, MaxNodes)
 	}
-	if e.Expect <= peers/2 || e.Expect > peers {
+	if e.Expect < core.Majority(peers) || e.Expect > peers {
 		p.Add("election.expect", e.Expect, "more than half of the %d peers, and at most all (%d to %d)",
-			peers, peers/2+1, peers)
+			peers, core.Majority(peers), peers)
 	}
 }
 

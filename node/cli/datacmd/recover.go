@@ -18,6 +18,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/processor"
 	"github.com/baton-ha/baton/node/internal/recovery"
 	"github.com/baton-ha/baton/node/internal/transport/admin"
+	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
@@ -142,7 +143,7 @@ func isClusterReplaced(o *recovery.Overview) bool {
 			otherLeads = true
 		}
 	}
-	return otherLeads && 2*len(silent) >= len(o.Voters)
+	return otherLeads && len(o.Voters)-len(silent) < core.Majority(len(o.Voters))
 }
 
 // restartWait is how long `recover keep` waits for the cluster to resume, so that the operator's next command finds it

@@ -295,7 +295,7 @@ func (k *KeyRotation) distribute(ctx context.Context, public block.Key, force bo
 		}
 		voters := len(cfg.Voters())
 		lacking := k.distributeOnce(ctx, cfg, key)
-		majority := 2*(voters-len(lacking)) > voters
+		majority := voters-len(lacking) >= cfg.Majority()
 		if majority && (force || len(lacking) == 0) {
 			return nil
 		}

@@ -214,7 +214,8 @@ func (m *Manager) checkReplaceable(cfg core.Configuration, id string) error {
 		other := string(v)
 		return other == id || other != m.cfg.ID && (!m.isAlive(other) || !slices.Contains(connected, other))
 	})
-	if cfg.IsVoter(core.NodeID(id)) && len(working) < cfg.Majority() {
+	isWorking := func(v core.NodeID) bool { return slices.Contains(working, v) }
+	if cfg.IsVoter(core.NodeID(id)) && !cfg.HasQuorum(isWorking) {
 		return apierror.Rejected(fmt.Sprintf(
 			"without %s, the only available voters would be %s, but a majority requires %d",
 			id, joinIDs(working), cfg.Majority()))

@@ -129,7 +129,8 @@ func hasMajority(nodes []*NodeStatus, counts func(*NodeStatus) bool) bool {
 			return s.Incarnations.Local == voter && counts(s)
 		})
 	})
-	return 2*len(missing) < len(latest.Incarnations.Voters)
+	voters := len(latest.Incarnations.Voters)
+	return voters-len(missing) >= core.Majority(voters)
 }
 
 // resolveDisputes resolves all disputes in favor of this node's cluster, and returns once that decision is durable. It
