@@ -85,7 +85,7 @@ func InheritSizes(e *Election, member Election, peers int) {
 
 // InitialMaxVoters returns the election.max_voters to write for a cluster of the given size, or 0 to use the default.
 // The default does not suit one or two nodes, which would wait for a third voter after a recovery or a restore
-// (PROTOCOL K5).
+// (internals/keys.md K5).
 func InitialMaxVoters(nodes int) int {
 	if nodes <= 2 {
 		return nodes

@@ -178,9 +178,9 @@ type Root struct {
 	PublicKeys []Key `json:"public_keys"`
 }
 
-// Signers is the history of the processor keys that sign a chain's blocks (PROTOCOL K1). First and Root come from the
-// genesis file. [Signers.Rotations] must only be added through [Signers.Append] and [Signers.Merge], which verify them.
-// A Signers value is immutable.
+// Signers is the history of the processor keys that sign a chain's blocks (internals/keys.md K1). First and Root come
+// from the genesis file. [Signers.Rotations] must only be added through [Signers.Append] and [Signers.Merge], which
+// verify them. A Signers value is immutable.
 type Signers struct {
 	First     Key
 	Root      Root
@@ -217,7 +217,7 @@ func (s Signers) Find(key Key) (Rotation, bool) {
 	return Rotation{Grant: Grant{PublicKey: key}}, key == s.First
 }
 
-// CheckGrant checks that g is a valid grant for the next rotation (PROTOCOL K2). If it is not, the error wraps
+// CheckGrant checks that g is a valid grant for the next rotation (internals/keys.md K2). If it is not, the error wraps
 // [ErrBadRotation] and gives the reason.
 func (s Signers) CheckGrant(genesis Hash, g *Grant) error {
 	latest := s.Latest()
@@ -293,7 +293,7 @@ func (s Signers) Append(genesis Hash, r Rotation) (Signers, error) {
 }
 
 // Merge verifies a list of rotations from an untrusted source, and returns whichever is newer, that list or s
-// (PROTOCOL K3). If one list extends the other, the longer list wins. If they diverge, the list with the later
+// (internals/keys.md K3). If one list extends the other, the longer list wins. If they diverge, the list with the later
 // root-key grant wins. On [ErrBadRotation] or [ErrKeyConflict], Merge returns s.
 func (s Signers) Merge(genesis Hash, rotations []Rotation) (_ Signers, err error) {
 	common := 0

@@ -21,7 +21,7 @@ const (
 	MaxNodes = 64
 	// defaultMaxVoters is the lowest default of election.max_voters. The default does not shrink with the list of
 	// peers, because an operator who deletes lost machines from that list would then also lower the number of voters
-	// that a recovered cluster waits for (PROTOCOL K5).
+	// that a recovered cluster waits for (internals/keys.md K5).
 	defaultMaxVoters = 5
 
 	minElectionTimeout   = 10 * time.Millisecond

@@ -22,7 +22,7 @@ import (
 func (c *Cluster) add(i int) {
 	c.t.Helper()
 	cfg := c.cfgs[i]
-	if err := c.nodes[c.Leader()].Admin.MemberChange(c.t.Context(), adminapi.MemberRequest{
+	if err := c.nodes[c.Leader()].Admin.ChangeMember(c.t.Context(), adminapi.MemberRequest{
 		Op: adminapi.MemberAdd, ID: cfg.ID, Key: hex.EncodeToString(Key(cfg.ID).Public().(ed25519.PublicKey)),
 		Addr: cfg.Peers[i].Addr,
 	}); err != nil {

@@ -123,7 +123,7 @@ func switchBeside(t *testing.T, third string, prepare func(*Cluster)) (_ *Cluste
 		leader = 2
 	}
 	c.waitFor("the right node leads", func() bool {
-		_ = c.nodes[c.Leader()].Admin.LeaderTransfer(t.Context(), c.cfgs[leader].ID) // retried until it succeeds
+		_ = c.nodes[c.Leader()].Admin.TransferLeadership(t.Context(), c.cfgs[leader].ID) // retried until it succeeds
 		return c.Leader() == leader
 	})
 	prepare(c)

@@ -208,8 +208,9 @@ func (c *Context) ScheduledTime() time.Time { return c.env.ScheduledTime() }
 // "price/gold". A transaction can make 8 distinct requests, and a repeated request gets the same response.
 //
 // The leader sets the transaction aside, fetches the response, and executes the transaction again. Other accounts are
-// not delayed. The response is stored permanently in the block, and all other nodes read it from there (PROTOCOL L1 to
-// L3). Any client can trigger a fetch, so check the sender and its funds before calling Load.
+// not delayed. The response is stored permanently in the block, and all other nodes read it from there
+// (internals/execution.md L1 to L3). Any client can trigger a fetch, so check the sender and its funds before calling
+// Load.
 //
 // Return an error unchanged: it matches [ErrLoad], or comes from the store. Load works only in the transaction of a
 // client.

@@ -46,7 +46,7 @@ const StepPause = 10 * time.Millisecond
 //
 // Migrations run one at a time, in the order given to Uses. If an entry cannot be converted, its step has no effect
 // and is postponed (see [EventTimerPostponed]). The chain keeps running, and a later version can fix the conversion.
-// The chain refuses to upgrade to a version that omits an unfinished migration (PROTOCOL W5).
+// The chain refuses to upgrade to a version that omits an unfinished migration (internals/execution.md W5).
 func MovedMap[OldK, OldV, K, V any](
 	name string, old *Map[OldK, OldV], convert func(key OldK, value OldV) (K, V), oldKey func(key K) (OldK, bool),
 	indexes ...MapIndex[K, V],

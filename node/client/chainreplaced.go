@@ -36,11 +36,11 @@ func (e *ChainReplacedError) Unwrap() error { return e.cause }
 // maxPositions limits the number of positions that a stream remembers.
 const maxPositions = 1024
 
-// positionHistory contains positions that a stream has passed, in ascending order. It keeps the first position and at
+// positionTrail contains positions that a stream has passed, in ascending order. It keeps the first position and at
 // least the latest maxPositions/2, and thins out the positions in between.
-type positionHistory []StreamPosition
+type positionTrail []StreamPosition
 
-func (h *positionHistory) add(p StreamPosition) {
+func (h *positionTrail) add(p StreamPosition) {
 	if all := *h; len(all) == maxPositions {
 		for i := range maxPositions / 4 {
 			all[i] = all[2*i]
@@ -50,7 +50,7 @@ func (h *positionHistory) add(p StreamPosition) {
 	*h = append(*h, p)
 }
 
-func (h *positionHistory) last() (StreamPosition, bool) {
+func (h *positionTrail) last() (StreamPosition, bool) {
 	if len(*h) == 0 {
 		return StreamPosition{}, false
 	}
@@ -65,8 +65,8 @@ func (r *eventReader) chainReplacedError(ctx context.Context, base string, cause
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 	e := &ChainReplacedError{cause: cause}
-	e.Position, _ = r.history.last()
-	for rest := r.history[:max(len(r.history)-1, 0)]; len(rest) > 0; {
+	e.Position, _ = r.trail.last()
+	for rest := r.trail[:max(len(r.trail)-1, 0)]; len(rest) > 0; {
 		middle, status := len(rest)/2, 0
 		url := base + "/v1/events?after=" + rest[middle].String()
 		if resp, err := r.c.request(ctx, http.MethodHead, url, nil, nil); err == nil {

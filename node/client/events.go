@@ -119,7 +119,7 @@ func (c *Client) events(ctx context.Context, start streamStart, query url.Values
 			r.observe = observe
 		}
 		if start.after != nil {
-			r.history.add(*start.after)
+			r.trail.add(*start.after)
 		}
 		r.follow(ctx)
 	}
@@ -201,12 +201,12 @@ type eventReader struct {
 	stopped bool         // the caller has stopped iterating
 	started bool         // the current connection's node has accepted the stream
 	from    block.Height // the first height, or 0 for the next block; used until there is a position
-	history positionHistory
+	trail   positionTrail
 }
 
 // nextHeight returns the height of the next expected block, or 0 if the stream may start at any block.
 func (r *eventReader) nextHeight() block.Height {
-	if last, ok := r.history.last(); ok {
+	if last, ok := r.trail.last(); ok {
 		return last.Height + 1
 	}
 	return r.from
@@ -238,7 +238,7 @@ func (r *eventReader) read(ctx context.Context, base string, openTimeout time.Du
 	header := http.Header{"Accept": {"text/event-stream"}, "Connection": {"close"}}
 	query := url.Values{}
 	maps.Copy(query, r.query)
-	if last, ok := r.history.last(); ok {
+	if last, ok := r.trail.last(); ok {
 		header.Set("Last-Event-ID", last.String())
 	} else if r.from > 0 {
 		query.Set("from", formatHeight(r.from))
@@ -307,10 +307,10 @@ func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error 
 		}
 		// The first position that a node sends is the block just before the start height. After that, only a filtered
 		// stream may skip blocks.
-		_, known := r.history.last()
+		_, known := r.trail.last()
 		if next := r.nextHeight(); !known && (next == 0 || p.Height+1 == next) ||
 			r.query.Has("app") && p.Height >= next {
-			r.history.add(p)
+			r.trail.add(p)
 		}
 		return nil
 	}
@@ -327,9 +327,9 @@ func (r *eventReader) dispatch(id string, typ api.EventType, data []byte) error 
 	case e.Block != nil && next > 0 && e.Block.Height > next:
 		return fmt.Errorf("gap in the stream: block %d after block %d", e.Block.Height, next-1)
 	case e.Block != nil:
-		r.history.add(e.Block.Position())
+		r.trail.add(e.Block.Position())
 	case e.App != nil:
-		r.history.add(e.App.Position())
+		r.trail.add(e.App.Position())
 	}
 	r.stopped = !r.yield(e, nil)
 	return nil

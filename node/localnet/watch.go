@@ -58,7 +58,7 @@ type Watcher struct {
 
 	mu            sync.Mutex
 	last          []Sample
-	history       [][]Sample
+	samples       [][]Sample
 	terms         map[uint64]string
 	doubleLeaders []string
 }
@@ -67,7 +67,7 @@ type Watcher struct {
 func (c *Cluster) Watch(interval, timeout time.Duration) *Watcher {
 	w := &Watcher{
 		nodes: c.Nodes, timeout: timeout, stop: make(chan struct{}),
-		last: make([]Sample, len(c.Nodes)), history: make([][]Sample, len(c.Nodes)), terms: map[uint64]string{},
+		last: make([]Sample, len(c.Nodes)), samples: make([][]Sample, len(c.Nodes)), terms: map[uint64]string{},
 	}
 	for _, n := range c.Nodes {
 		w.polling.Go(func() { w.poll(n, time.Tick(interval)) })
@@ -108,7 +108,7 @@ func (w *Watcher) record(n *Node, s Sample) {
 	}
 	if last.At.IsZero() || s.Up != last.Up || s.State != last.State || s.Term != last.Term ||
 		s.Leads() != last.Leads() {
-		w.history[n.Index] = append(w.history[n.Index], s)
+		w.samples[n.Index] = append(w.samples[n.Index], s)
 	}
 	w.last[n.Index] = s
 }
@@ -123,12 +123,12 @@ func (w *Watcher) Last() []Sample {
 // Status returns the latest sample from node i.
 func (w *Watcher) Status(i int) Sample { return w.Last()[i] }
 
-// History returns, for each node, the samples in which its reachability, state, term or possession of the lease
+// Samples returns, for each node, the samples in which its reachability, state, term or possession of the lease
 // changed.
-func (w *Watcher) History() [][]Sample {
+func (w *Watcher) Samples() [][]Sample {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.Clone(w.history)
+	return slices.Clone(w.samples)
 }
 
 // Terms returns the leader observed in each term, and a description of every term in which two leaders were observed.

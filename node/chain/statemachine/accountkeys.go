@@ -140,7 +140,7 @@ func (t *Tx) appendChecks(checks []block.Check) []block.Check {
 }
 
 // authorize returns nil if the signers of tx may act for this account: each of them must be a key of the account, and
-// together they must meet its threshold (PROTOCOL K7). Otherwise it returns the reason.
+// together they must meet its threshold (internals/keys.md K7). Otherwise it returns the reason.
 func (a *account) authorize(tx *Tx) *TxError {
 	signers := tx.signers
 	if signers == nil {

@@ -39,8 +39,8 @@ type GenesisStore interface {
 	GenesisFrom(source [32]byte) (*block.Block, error)
 }
 
-// BlockZero returns block 0. It is the only function that decides where that block comes from (PROTOCOL U4), and the
-// executor keeps the first result. It uses the first of these sources that is available:
+// BlockZero returns block 0. It is the only function that decides where that block comes from (internals/execution.md
+// U4), and the executor keeps the first result. It uses the first of these sources that is available:
 //
 //  1. the record in the genesis file, which only a file that was written or edited by hand lacks;
 //  2. the data directory dir, which may be nil, if it was created from the same genesis file;

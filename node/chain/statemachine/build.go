@@ -29,7 +29,7 @@ type BuildSpec struct {
 	// rejection without being executed.
 	Veto func(id block.Hash) (reason string)
 	// Disabled lists the App's message types that operators have disabled. Transactions that contain such a message
-	// are rejected, and scheduled messages of these types are postponed (PROTOCOL A4).
+	// are rejected, and scheduled messages of these types are postponed (internals/execution.md A4).
 	Disabled []string
 	// Meter, if not nil, limits the time spent executing candidate transactions.
 	Meter Meter
@@ -80,7 +80,7 @@ type BuildMonitor struct {
 	OnExecute func(w *RunningTx)
 	// OnGroup, if not nil, is called after OnExecute if the transaction has an idempotency key, and again whenever
 	// execution moves on to another message type. id identifies the order group that is to blame if the App crashes or
-	// hangs now: the account's keyed transactions that contain the running message type (PROTOCOL A8).
+	// hangs now: the account's keyed transactions that contain the running message type (internals/execution.md A8).
 	OnGroup func(id block.Hash)
 	// InApp is true while a handler is running its own code. It is false during state accesses, which may block on
 	// disk I/O.
@@ -147,8 +147,9 @@ type TxResult struct {
 // nil block and parent. The first candidate that does not fit closes the block, so that a stream of smaller
 // transactions cannot starve it.
 //
-// Build also adds a transaction for each scheduled message that is due, ahead of the client transactions (PROTOCOL
-// W1), so it can return a block even without candidates. These transactions do not count towards the limits in spec.
+// Build also adds a transaction for each scheduled message that is due, ahead of the client transactions
+// (internals/execution.md W1), so it can return a block even without candidates. These transactions do not count
+// towards the limits in spec.
 //
 // Build returns an error, and no results, for a storage failure, an invalid spec, or [ErrNoCode].
 func (e *Executor) Build(

@@ -26,7 +26,7 @@
 //
 // Two documents in node/docs specify what this package implements. reference/formats.md covers transaction payloads,
 // the built-in messages and the encoding of the state. internals/execution.md contains the numbered rules that comments
-// cite, such as "PROTOCOL U5".
+// cite, such as "internals/execution.md U5".
 //
 // The names in this package are not part of baton's stable API, and may change in any release.
 package statemachine

@@ -125,8 +125,8 @@ func (e *Executor) CodeVersions() []string {
 func (e *Executor) CanExecute(s *State) bool { return e.HasCode(s.ChainVersion()) && !s.adopted }
 
 // NeedsSnapshot reports whether this executor cannot execute blocks yet, and has to wait for a snapshot of a later
-// state (PROTOCOL U4). That is the case if it contains only code versions that the chain has not reached as of s, or if
-// s is a placeholder (see [State.IsPlaceholder]).
+// state (internals/execution.md U4). That is the case if it contains only code versions that the chain has not reached
+// as of s, or if s is a placeholder (see [State.IsPlaceholder]).
 func (e *Executor) NeedsSnapshot(s *State) bool {
 	if s.adopted {
 		return true
@@ -153,7 +153,7 @@ type execution struct {
 
 	initiated bool // the block contains InitiateUpgrade
 	// upgrade is set if the block contains an upgrade message or a key rotation. Its state is then checkpointed
-	// promptly, because other nodes need it as a snapshot (PROTOCOL U4, K3).
+	// promptly, because other nodes need it as a snapshot (internals/execution.md U4, internals/keys.md K3).
 	// A rejected transaction leaves no trace in the block, and does not affect this flag (S1).
 	upgrade       bool
 	paramsChanged bool // a transaction may have changed a chain parameter
@@ -231,7 +231,7 @@ func (ex *execution) checkTx(tx *Tx) (TxOutcome, *TxError, error) {
 			return OutcomeRejected, rejectf(codeKeysChanged, "%s", fault.Message), nil
 		}
 		// The key is checked before anything that could reject the messages, so that a retry learns the outcome of the
-		// first attempt even if that attempt has spent the whole balance (PROTOCOL T8).
+		// first attempt even if that attempt has spent the whole balance (internals/transactions.md T8).
 		if fault, err := tx.checkKey(ex.overlay.get); fault != nil || err != nil {
 			return OutcomeRejected, fault, err
 		}
@@ -309,7 +309,8 @@ func (ex *execution) execute(tx *Tx) (*TxError, error) {
 // finishStep handles the result of one step of a transaction, either admission or a message. If the step failed, it
 // rolls back the transaction and returns a fault. It returns an error only for a storage failure.
 func (ex *execution) finishStep(err error) (*TxError, error) {
-	if ex.loads.err != nil { // a failed Load fails the transaction even if the App ignored it (PROTOCOL L1)
+	// A failed Load fails the transaction even if the App ignored it (internals/execution.md L1).
+	if ex.loads.err != nil {
 		err = ex.loads.err
 	}
 	if err == nil {

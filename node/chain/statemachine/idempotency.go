@@ -58,7 +58,8 @@ func (t *Tx) IdempotencyKey() string { return t.idempotencyKey }
 //
 // The sender of a keyed transaction signs it again for every retry, and each new hash would crash another leader. The
 // ID of such a transaction therefore covers only the account, the key, the messages and the version. Including the
-// messages lets the sender cancel the key, and including the version lets an upgrade fix the handler (PROTOCOL A7).
+// messages lets the sender cancel the key, and including the version lets an upgrade fix the handler
+// (internals/execution.md A7).
 func (t *Tx) PoisonID(version string) block.Hash {
 	if t.idempotencyKey == "" {
 		return t.hash

@@ -39,7 +39,7 @@ func (e *Executor) CheckState(ctx context.Context, s *State, version string) err
 }
 
 // checkState is like CheckState, but skips the MovedMap conversions and checks only about size bytes from each end of
-// each map and of the pending scheduled messages (PROTOCOL U13).
+// each map and of the pending scheduled messages (internals/execution.md U13).
 func (e *Executor) checkState(ctx context.Context, s *State, version string, size int) error {
 	code, running := e.codeFor(version), e.codeFor(s.AppVersion())
 	if code == nil {
@@ -125,7 +125,7 @@ func (c *appCode) checkScheduled(ctx context.Context, s *State, running *appCode
 // every entry, including entries that the running version has yet to write.
 //
 // The state does not record the fields of a value type, so that adding a field does not change the state roots of old
-// blocks. Only the running version can therefore tell which fields were declared (PROTOCOL U13).
+// blocks. Only the running version can therefore tell which fields were declared (internals/execution.md U13).
 func (c *appCode) checkDeclarations(r chain.Reader, running *appCode) error {
 	if name, before := c.app.Name, running.app.Name; name != before {
 		return fmt.Errorf("%w: the application is named %s, but its state is stored under the name %s: "+

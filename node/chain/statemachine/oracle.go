@@ -149,7 +149,7 @@ func (t *Tx) oracleResponses() *oracleMessage {
 }
 
 // execute checks that the processor key signed the message, and that the preceding transaction used exactly these
-// oracle responses (PROTOCOL L2).
+// oracle responses (internals/execution.md L2).
 func (m *oracleMessage) execute(r *execution, ctx *callContext) error {
 	now, err := r.params()
 	switch {

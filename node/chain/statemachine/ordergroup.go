@@ -15,7 +15,7 @@ const mixedTypes = ""
 
 // groupID identifies an order group: the keyed transactions of t's account that contain a message of type typ, in the
 // given chain version. A leader that has crashed or hung on several orders of a group refuses the whole group, because
-// a backlog would otherwise crash it once per order (PROTOCOL A8).
+// a backlog would otherwise crash it once per order (internals/execution.md A8).
 //
 // The supervisor remembers only the id, so the id starts with the version's tag and the start of the account's key. See
 // [GroupAccount].

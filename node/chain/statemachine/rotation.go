@@ -44,7 +44,8 @@ func (m *rotationMessage) execute(r *execution, ctx *callContext) error {
 	if _, err := signers.Append(r.genesis, m.Rotation); err != nil {
 		return err
 	}
-	r.upgrade = true // checkpoint this state: new nodes reject snapshots signed by an earlier key (PROTOCOL K3)
+	// Checkpoint this state: new nodes reject snapshots signed by an earlier key (internals/keys.md K3).
+	r.upgrade = true
 	return r.setParam(string(rotationKey(len(signers.Rotations))), m.Encode())
 }
 

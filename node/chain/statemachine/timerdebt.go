@@ -2,8 +2,9 @@ package statemachine
 
 import "github.com/baton-ha/baton/node/chain"
 
-// TimerDebt keeps clients from scheduling messages faster than the chain runs them (PROTOCOL W6). It applies only while
-// messages are overdue, which means that a block has reached its limits (W2) before it has run all due messages.
+// TimerDebt keeps clients from scheduling messages faster than the chain runs them (internals/execution.md W6). It
+// applies only while messages are overdue, which means that a block has reached its limits (W2) before it has run all
+// due messages.
 //
 // Each message that a client schedules adds to the debt, and each message that runs repays it. A transaction of any
 // size may go ahead once the debt is repaid. That can take long after a large transaction, so the other accounts may

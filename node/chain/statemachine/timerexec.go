@@ -17,7 +17,7 @@ import (
 )
 
 // Per-block limits on scheduled messages. Once a block reaches any of them, the remaining due messages wait for the
-// next block (PROTOCOL W2).
+// next block (internals/execution.md W2).
 const (
 	maxScheduled       = 256
 	maxTimerAccesses   = 10_000
@@ -38,7 +38,8 @@ const (
 // transaction.
 //
 // The account's private key is public. That is safe because the state alone determines whether such a transaction is
-// valid, the account can send nothing else, and no node accepts these transactions from clients (PROTOCOL W4).
+// valid, the account can send nothing else, and no node accepts these transactions from clients (internals/execution.md
+// W4).
 func Timekeeper() chain.PublicKey { return chain.PublicKey(timekeeperKey()[ed25519.SeedSize:]) }
 
 func timekeeperKey() ed25519.PrivateKey {
@@ -52,7 +53,8 @@ func timekeeperKey() ed25519.PrivateKey {
 type timerMessage struct {
 	Type  string      `json:"type"`
 	Timer chain.Timer `json:"timer"`
-	// Failed is the reason why the scheduled message fails. Every node verifies that it does fail (PROTOCOL W3).
+	// Failed is the reason why the scheduled message fails. Every node verifies that it does fail
+	// (internals/execution.md W3).
 	Failed string `json:"failed,omitempty"`
 	// Postponed is the reason why the leader cannot execute the scheduled message (see [BuildSpec.Veto]).
 	Postponed string `json:"postponed,omitempty"`
@@ -102,7 +104,7 @@ func (ex *execution) nextDueMessage() (*scheduledMessage, error) {
 	switch {
 	case p.dueMs == 0, p.dueMs > ex.timeMs, d.done:
 		return nil, nil
-	// nothing may follow InitiateUpgrade or precede ActivateUpgrade (PROTOCOL U5, U6)
+	// nothing may follow InitiateUpgrade or precede ActivateUpgrade (internals/execution.md U5, U6)
 	case ex.initiated, p.switchFrom != "" && ex.included == 0:
 		return nil, nil
 	case d.count >= maxScheduled || d.accesses >= maxTimerAccesses || ex.overlay.eventBytes >= maxTimerEventBytes:
@@ -194,7 +196,7 @@ func (ex *execution) runScheduled(ctx *callContext, w *scheduledMessage) error {
 
 // recordFailure verifies that a scheduled message fails as the leader claims, rolls back its changes, and emits an
 // event. The message is dropped only if the App deliberately rejected it. Any other failure may be transient or fixed
-// by an upgrade, so the message is postponed instead (PROTOCOL W3).
+// by an upgrade, so the message is postponed instead (internals/execution.md W3).
 func (ex *execution) recordFailure(ctx *callContext, w *scheduledMessage, reason string) error {
 	var returned error // stays nil if the App calls runtime.Goexit
 	fault, err := ex.runIsolated(func() (*TxError, error) {
@@ -350,8 +352,8 @@ func (b *blockBuilder) tryTimer(typ string, m timerMessage) (fault *TxError, ref
 	// failure or a postponement writes almost nothing.
 	needsRoom := typ != "" && m.Failed == "" && m.Postponed == ""
 	if needsRoom && b.undoneAccesses >= maxTimerAccesses {
-		// Rolled-back executions are not part of the block, so the per-block limits (PROTOCOL W2) do not bound them.
-		// Postpone the remaining messages without running them, so that client transactions get their turn.
+		// Rolled-back executions are not part of the block, so the per-block limits (internals/execution.md W2) do not
+		// bound them. Postpone the remaining messages without running them, so that client transactions get their turn.
 		return growthLimitError(), true, nil
 	}
 	if err := b.notifyWatch(tx, func() string { return typ }); err != nil {

@@ -9,10 +9,10 @@ import (
 	"github.com/baton-ha/baton/node/chain/codec"
 )
 
-// Scheduled messages wait in two queues, each sorted by time and then by Timer (PROTOCOL W1). One queue holds messages
-// that await their first attempt, and the other holds postponed messages. A postponed message's key starts with the
-// number of upgrades that the chain had completed when it was postponed. An upgrade therefore makes all postponed
-// messages due immediately, without rewriting any of them (PROTOCOL W3).
+// Scheduled messages wait in two queues, each sorted by time and then by Timer (internals/execution.md W1). One queue
+// holds messages that await their first attempt, and the other holds postponed messages. A postponed message's key
+// starts with the number of upgrades that the chain had completed when it was postponed. An upgrade therefore makes all
+// postponed messages due immediately, without rewriting any of them (internals/execution.md W3).
 
 // queueKey returns the key of the message in its queue.
 func (w *scheduledMessage) queueKey() []byte {

@@ -303,7 +303,7 @@ func (c *appCode) decode(env *envelope) ([]txMessage, *TxError) {
 		}
 		messages[i] = m
 	}
-	// Privileged messages bypass admission, so nothing could charge for their records (PROTOCOL T8).
+	// Privileged messages bypass admission, so nothing could charge for their records (internals/transactions.md T8).
 	if env.idempotencyKey != "" && messages[0].privileged {
 		return nil, txErrorf(Malformed, "a message of type %s cannot have an idempotency key", messages[0].Type)
 	}

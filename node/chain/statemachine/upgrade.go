@@ -28,11 +28,11 @@ const (
 	CancelUpgrade = "cancel_upgrade"
 	// ConfirmUpgrade confirms a specific proposal. It is signed by a listener or an approver.
 	ConfirmUpgrade = "confirm_upgrade"
-	// InitiateUpgrade changes the chain version. It must be the last transaction in its block (PROTOCOL U5). Only the
-	// leader creates it.
+	// InitiateUpgrade changes the chain version. It must be the last transaction in its block (internals/execution.md
+	// U5). Only the leader creates it.
 	InitiateUpgrade = "initiate_upgrade"
 	// ActivateUpgrade migrates the App's state. It must be the first transaction that the new version executes
-	// (PROTOCOL U6). Only the leader creates it.
+	// (internals/execution.md U6). Only the leader creates it.
 	ActivateUpgrade = "activate_upgrade"
 )
 
@@ -74,7 +74,7 @@ type Proposal struct {
 	// Confirmed lists the listeners and approvers that have confirmed the proposal, in the order of confirmation.
 	Confirmed []chain.PublicKey
 	// Force makes the leader upgrade as soon as a majority of the voters is ready, instead of waiting for all of them
-	// (PROTOCOL U7). The others stop at the last block of the old version until they get the new binary.
+	// (internals/execution.md U7). The others stop at the last block of the old version until they get the new binary.
 	Force bool
 }
 
@@ -225,8 +225,8 @@ func (p *params) readUpgrade(get func(key []byte) ([]byte, bool, error)) error {
 }
 
 // upgradeBlocker explains why an upgrade prevents tx from being next in this block, or returns "" if it does not.
-// Nothing may follow InitiateUpgrade in its block (PROTOCOL U5), and the first block of a new version must start with
-// ActivateUpgrade (PROTOCOL U6).
+// Nothing may follow InitiateUpgrade in its block (internals/execution.md U5), and the first block of a new version
+// must start with ActivateUpgrade (internals/execution.md U6).
 func (ex *execution) upgradeBlocker(tx *Tx) string {
 	switch {
 	case ex.initiated:
@@ -281,7 +281,7 @@ func (ex *execution) setParam(key string, value []byte) error {
 }
 
 // VersionProblem explains why the chain can never upgrade to version, or returns "" if it can. A version name cannot
-// be reused (PROTOCOL U8).
+// be reused (internals/execution.md U8).
 func (s *State) VersionProblem(version string) string {
 	if version == s.ChainVersion() {
 		return fmt.Sprintf("the chain is already running version %s", version)

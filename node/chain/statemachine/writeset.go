@@ -112,11 +112,12 @@ type resultStore interface {
 }
 
 // Restore rebuilds the state after a block from this node's own store. It applies the block's stored result without
-// calling the App (PROTOCOL A1). If that result is missing or corrupt, it falls back to [Executor.Apply] and sets
-// executed. For a block that is already final on this node, it uses the faster [Executor.Replay] instead. It returns
-// the same errors as Apply.
+// calling the App (internals/execution.md A1). If that result is missing or corrupt, it falls back to [Executor.Apply]
+// and sets executed. For a block that is already final on this node, it uses the faster [Executor.Replay] instead. It
+// returns the same errors as Apply.
 func (e *Executor) Restore(parent *State, b *block.Block, store resultStore) (next *State, executed bool, err error) {
-	if !e.CanExecute(parent) { // this binary must not advance past its own code versions (PROTOCOL U3, U4)
+	// This binary must not advance past its own code versions (internals/execution.md U3, U4).
+	if !e.CanExecute(parent) {
 		return nil, false, fmt.Errorf("restore block %d: %w: %q", b.Header.Height, ErrNoCode, parent.ChainVersion())
 	}
 	if r, err := store.Result(b.Header.Height); err == nil {
@@ -139,9 +140,9 @@ type chainStore interface {
 }
 
 // RestoreMerged fast-forwards parent through this node's stored blocks, up to height upTo at most. It merges their
-// stored results, so that it hashes the tree once instead of once per block (PROTOCOL A1). It stops before a block
-// whose state was due for a checkpoint, or whose result is missing or unreadable. The returned state has no
-// [State.Result].
+// stored results, so that it hashes the tree once instead of once per block (internals/execution.md A1). It stops
+// before a block whose state was due for a checkpoint, or whose result is missing or unreadable. The returned state has
+// no [State.Result].
 //
 // If the merged state does not match the header of the last block, RestoreMerged returns parent. The caller can then
 // use [Executor.Restore] to find the cause, block by block.

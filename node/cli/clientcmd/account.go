@@ -133,7 +133,7 @@ func newAccountHistoryCmd(p *cmdutil.Program) *cobra.Command {
 			if err := errors.Join(errs[:]...); err != nil {
 				return err
 			}
-			return r.printHistory(q, limit)
+			return r.printTransactions(q, limit)
 		})
 	cmd.Flags().StringVar(&before, "before", "", "list only transactions before this position, such as 17.0")
 	cmd.Flags().StringVar(&after, "after", "", "list only transactions after this position; 0.0 is the beginning")
@@ -153,19 +153,19 @@ func parsePosition(flag, text string) (*api.Position, error) {
 	return position, nil
 }
 
-// historyPageSize is the largest page that an indexer serves.
-const historyPageSize = 500
+// transactionsPerPage is the largest page that an indexer serves.
+const transactionsPerPage = 500
 
-// printHistory prints up to limit transactions, and says on stderr which transactions it has left out. It prints text
-// page by page, but collects all pages for --json, whose output is a single value.
-func (r *accountReader) printHistory(q api.HistoryQuery, limit int) error {
+// printTransactions prints up to limit transactions, and says on stderr which transactions it has left out. It prints
+// text page by page, but collects all pages for --json, whose output is a single value.
+func (r *accountReader) printTransactions(q api.HistoryQuery, limit int) error {
 	all := api.AccountHistory{Transactions: []api.HistoryTx{}}
 	rows := [][]string{{"POSITION", "TIME", "TRANSACTION", "SENDER", "MESSAGES", "CHANGES"}}
 	var gap string // describes the transactions that are not indexed
 	for first := true; first || all.Next != nil; first = false {
 		// Once the limit is reached, one more request checks that there is a next page to suggest.
-		q.Limit = min(max(limit, 1), historyPageSize)
-		page, err := r.fetchHistoryPage(q)
+		q.Limit = min(max(limit, 1), transactionsPerPage)
+		page, err := r.fetchTransactions(q)
 		if q.After == nil && all.First > 0 && client.IsCode(err, api.CodeGone) {
 			// An index that omits older history ends with this error instead of a last page. After a failover, that
 			// index may start later than all.First.
@@ -193,7 +193,7 @@ func (r *accountReader) printHistory(q api.HistoryQuery, limit int) error {
 		if r.asJSON {
 			all.Transactions = append(all.Transactions, page.Transactions...)
 		} else {
-			table := cmdutil.FormatTable(appendHistoryRows(rows, page.Transactions))
+			table := cmdutil.FormatTable(appendTransactionRows(rows, page.Transactions))
 			if err := output.Text(r.cmd, "%s", table); err != nil {
 				return err
 			}
@@ -218,13 +218,13 @@ func (r *accountReader) printHistory(q api.HistoryQuery, limit int) error {
 	return output.Result(r.cmd, r.asJSON, all, "")
 }
 
-func (r *accountReader) fetchHistoryPage(q api.HistoryQuery) (api.AccountHistory, error) {
+func (r *accountReader) fetchTransactions(q api.HistoryQuery) (api.AccountHistory, error) {
 	ctx, cancel := context.WithTimeout(r.cmd.Context(), r.timeout)
 	defer cancel()
 	return r.client.AccountHistory(ctx, r.account, q)
 }
 
-func appendHistoryRows(rows [][]string, transactions []api.HistoryTx) [][]string {
+func appendTransactionRows(rows [][]string, transactions []api.HistoryTx) [][]string {
 	for i := range transactions {
 		tx := &transactions[i]
 		var types, changes []string

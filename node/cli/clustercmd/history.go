@@ -26,12 +26,12 @@ func newHistoryCmd(p *cmdutil.Program) *cobra.Command {
 			"The local node does not have to be running.",
 		Example: "  baton history --since 2h",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			entries, missing, err := admin.History(cmd.Context(), since)
+			entries, missing, err := admin.Timeline(cmd.Context(), since)
 			if err != nil {
 				return err
 			}
 			err = output.Result(cmd, admin.AsJSON, map[string]any{"events": entries, "missing": missing}, "%s",
-				p.SubstituteName(formatHistory(entries)))
+				p.SubstituteName(formatTimeline(entries)))
 			output.Remark(cmd, "%s", p.SubstituteName(output.Lines("Events are missing from ", missing)))
 			return err
 		},
@@ -41,7 +41,7 @@ func newHistoryCmd(p *cmdutil.Program) *cobra.Command {
 	return cmd
 }
 
-func formatHistory(entries []adminapi.HistoryEntry) string {
+func formatTimeline(entries []adminapi.TimelineEntry) string {
 	rows := [][]string{{"TIME (UTC)", "KIND", "EVENT"}}
 	for _, e := range entries {
 		text := e.Text

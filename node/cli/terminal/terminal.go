@@ -39,7 +39,7 @@ func sanitizeLogMessage(message any) string {
 // to stderr. The output is JSON unless console is set. If stderr is connected to the systemd journal, each line is
 // prefixed with its priority. Each line is emitted in a single write.
 func NewLogWriter(to io.Writer, console bool, timeFormat string) zerolog.LevelWriter {
-	return logWriter{Writer: to, console: console, timeFormat: timeFormat, journal: stderrIsJournal()}
+	return logWriter{Writer: to, console: console, timeFormat: timeFormat, journal: stderrIsJournald()}
 }
 
 type logWriter struct {
@@ -52,7 +52,7 @@ type logWriter struct {
 func (w logWriter) WriteLevel(level zerolog.Level, event []byte) (int, error) {
 	var line bytes.Buffer
 	if w.journal {
-		line.WriteString(journalPriority(level))
+		line.WriteString(journaldPriority(level))
 	}
 	var format io.Writer = &line
 	if w.console {
@@ -71,20 +71,20 @@ func (w logWriter) WriteLevel(level zerolog.Level, event []byte) (int, error) {
 // ErrorPrefix returns the prefix for an error line on stderr: the error priority if stderr is connected to the systemd
 // journal, and "" otherwise.
 func ErrorPrefix() string {
-	if stderrIsJournal() {
-		return journalPriority(zerolog.ErrorLevel)
+	if stderrIsJournald() {
+		return journaldPriority(zerolog.ErrorLevel)
 	}
 	return ""
 }
 
-func stderrIsJournal() bool {
+func stderrIsJournald() bool {
 	is, _ := journal.StderrIsJournalStream() // false on error
 	return is
 }
 
-// journalPriority returns the sd-daemon(3) priority prefix for a log level. The journal treats a line without a prefix
+// journaldPriority returns the sd-daemon(3) priority prefix for a log level. The journal treats a line without a prefix
 // as info.
-func journalPriority(level zerolog.Level) string {
+func journaldPriority(level zerolog.Level) string {
 	switch level {
 	case zerolog.TraceLevel, zerolog.DebugLevel:
 		return "<7>"

@@ -14,8 +14,8 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
-// This file relates the clusters of a chain to each other (PROTOCOL F10). It uses only the names of their directories,
-// so no corrupt, unreadable or undecryptable file can hide a cluster.
+// This file relates the clusters of a chain to each other (internals/recovery.md F10). It uses only the names of their
+// directories, so no corrupt, unreadable or undecryptable file can hide a cluster.
 
 // maxTermLead is how many seconds a term may be ahead of our clock before we treat it as forged: about 1,000 years. A
 // new cluster's term exceeds the terms in the store, so without a limit a forged name could exhaust the range of terms.

@@ -118,8 +118,8 @@ func (i *Installer) OnPruned(base block.Height, peer string) {
 }
 
 // OnNotReproduced notifies the Installer that this node cannot reproduce the result of a committed block. The node
-// raises an alarm and installs a snapshot at or above that block, or stops if it is not allowed to (PROTOCOL A2).
-// OnNotReproduced does not block.
+// raises an alarm and installs a snapshot at or above that block, or stops if it is not allowed to
+// (internals/execution.md A2). OnNotReproduced does not block.
 func (i *Installer) OnNotReproduced(ref replication.Ref, cause error) {
 	i.mu.Lock()
 	known := i.refused.Ref == ref
@@ -310,7 +310,8 @@ func (i *Installer) tryInstall(ctx context.Context) error {
 	if err := i.checkWorthInstalling(header.Height); err != nil {
 		return err
 	}
-	if ex := i.deps.Executor; ex != nil && !ex.HasCode(header.ChainVersion) && !i.isObserver() { // PROTOCOL U3
+	// This binary could not execute the blocks after the snapshot (internals/execution.md U3).
+	if ex := i.deps.Executor; ex != nil && !ex.HasCode(header.ChainVersion) && !i.isObserver() {
 		return fmt.Errorf(
 			"snapshot at height %d requires version %s, which this binary does not support: install a newer binary",
 			header.Height, header.ChainVersion)

@@ -30,9 +30,9 @@ type ClockMonitorConfig struct {
 	Chain    interface{ State() *statemachine.State } // returns the latest final state
 }
 
-// ClockMonitor compares this machine's wall clock with the voters' clocks (PROTOCOL T5). The cluster time is the latest
-// time that a majority of the voters' clocks has reached, which is their median if all voters respond. Create a
-// ClockMonitor with NewClockMonitor. It is safe for concurrent use.
+// ClockMonitor compares this machine's wall clock with the voters' clocks (internals/transactions.md T5). The cluster
+// time is the latest time that a majority of the voters' clocks has reached, which is their median if all voters
+// respond. Create a ClockMonitor with NewClockMonitor. It is safe for concurrent use.
 type ClockMonitor struct {
 	cfg ClockMonitorConfig
 

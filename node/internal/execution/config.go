@@ -36,7 +36,7 @@ type Config struct {
 	Logger   zerolog.Logger
 
 	// MayObserve is set if this node is not a voter. Its binary may then contain only a future application version,
-	// which cannot execute the current blocks (PROTOCOL U4).
+	// which cannot execute the current blocks (internals/execution.md U4).
 	MayObserve bool
 
 	// Status, if not nil, receives progress messages during a slow startup. Closing Interrupt aborts the startup.
@@ -125,8 +125,8 @@ type Owner interface {
 }
 
 // Supervisor is the interface to the parent process that supervises a node. The parent outlives the node's process,
-// and remembers which application work was running when earlier processes crashed (PROTOCOL A3). Work that is blamed
-// for a crash is called poison, and is not executed again. The methods are called concurrently.
+// and remembers which application work was running when earlier processes crashed (internals/execution.md A3). Work
+// that is blamed for a crash is called poison, and is not executed again. The methods are called concurrently.
 type Supervisor interface {
 	// Begin is called before the application executes a unit of work. Call End with the returned slot afterwards. id
 	// identifies the work across restarts, and name is a human-readable description. If the process crashes, the
@@ -134,7 +134,8 @@ type Supervisor interface {
 	Begin(id [32]byte, name string, rank uint8) (slot int)
 	End(slot int)
 	// SetGroup assigns the work in slot to an order group, which becomes poison too after several crashes or hangs
-	// (PROTOCOL A8). background marks work that runs for long, and is therefore often running by coincidence.
+	// (internals/execution.md A8). background marks work that runs for long, and is therefore often running by
+	// coincidence.
 	SetGroup(slot int, group [32]byte, background bool)
 	// Poison returns the names of the work and the groups that are blamed for earlier crashes or hangs, keyed by id.
 	Poison() map[[32]byte]string
@@ -162,7 +163,8 @@ func Supervise(s Supervisor, id block.Hash, name string, rank uint8) (end func()
 
 // Clock provides the timestamps of new blocks.
 type Clock interface {
-	// BlockTimeMs returns the time in Unix milliseconds, or false if no block may be built now (PROTOCOL T5).
+	// BlockTimeMs returns the time in Unix milliseconds, or false if no block may be built now
+	// (internals/transactions.md T5).
 	BlockTimeMs() (int64, bool)
 }
 

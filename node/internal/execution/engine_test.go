@@ -141,7 +141,7 @@ func buildAcrossCommit(
 func spendAll(w *chainFixture) *statemachine.Tx { return w.payment(7, 0, 0, "1000001") }
 
 // TestNoBuildBelowOwnBlock verifies that once a leader has proposed a block, it no longer evaluates transactions
-// against that block's parent (PROTOCOL T3).
+// against that block's parent (internals/transactions.md T3).
 func TestNoBuildBelowOwnBlock(t *testing.T) {
 	for name, second := range map[string]func(*chainFixture) *statemachine.Tx{
 		"the next nonce":      func(w *chainFixture) *statemachine.Tx { return w.tx(0, 1) },

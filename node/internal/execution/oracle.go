@@ -26,7 +26,7 @@ const (
 )
 
 // oracleFetch is a running fetch of one oracle response. The transactions that depend on it stay marked as taken in the
-// mempool until the fetch finishes, so that they do not delay any block (PROTOCOL L3).
+// mempool until the fetch finishes, so that they do not delay any block (internals/execution.md L3).
 type oracleFetch struct {
 	request string
 	group   block.Hash // see [statemachine.TxResult.Group]

@@ -18,7 +18,7 @@ import (
 )
 
 // Attempt identifies one attempt to forward a transaction to the leader, by the sending node and the number of the
-// peer message that carried it (PROTOCOL T1).
+// peer message that carried it (internals/transactions.md T1).
 type Attempt struct {
 	Node   string
 	Number uint64
@@ -61,7 +61,8 @@ func (e *Engine) Holds(node string, term core.Term, tx block.Hash) bool {
 func (e *Engine) RejectRemoved() {
 	for _, x := range e.pool.takeRemoved(e.Uptime()) {
 		// Leaving the pool does not prove that the transaction failed, because a previous leader may have put another
-		// attempt of it in a block. So look up the account's nonce at the tip before rejecting it (PROTOCOL T3).
+		// attempt of it in a block. So look up the account's nonce at the tip before rejecting it
+		// (internals/transactions.md T3).
 		sender, ok := e.senderAtTip(x)
 		if !ok {
 			continue // this node cannot decide; the forwarding nodes will ask about the transaction and resend it
@@ -72,7 +73,7 @@ func (e *Engine) RejectRemoved() {
 			reason = nonceError(x.tx, sender.next)
 		case sender.keyUsed != nil:
 			// The transaction can never execute, whatever its nonce. Saying so lets a client that repeats a batch of
-			// used keys learn all their outcomes in one round (PROTOCOL T8).
+			// used keys learn all their outcomes in one round (internals/transactions.md T8).
 			reason = *sender.keyUsed
 		case x.reason == statemachine.BadNonce && sender.next == x.tx.Nonce():
 			continue // the missing nonce has just been used, so let the forwarding nodes resend the transaction
@@ -102,7 +103,8 @@ func (e *Engine) PoolSize() (txs, bytes int) { return e.pool.txs.Len(), e.pool.t
 
 // txPool holds the transactions that are waiting for a block while this node is the leader, together with the
 // forwarding attempts that delivered them. A transaction and its attempts are added and removed under one lock, so a
-// rejection lists exactly the attempts that can no longer be executed (PROTOCOL T3). It is safe for concurrent use.
+// rejection lists exactly the attempts that can no longer be executed (internals/transactions.md T3). It is safe for
+// concurrent use.
 type txPool struct {
 	txs    *mempool.Pool // calling Take or Return on it does not affect copies
 	limits settings.Limits

@@ -10,8 +10,8 @@ import (
 )
 
 // Rotate asks this leader to make g's key the processor key in its next block. The key must be in the key ring, and
-// the caller must have checked that enough voters have it (PROTOCOL K4). Rotate has no effect if the grant is invalid
-// by the time the block is built, or if this node loses leadership first.
+// the caller must have checked that enough voters have it (internals/keys.md K4). Rotate has no effect if the grant is
+// invalid by the time the block is built, or if this node loses leadership first.
 func (e *Engine) Rotate(g block.Grant) {
 	e.grant.Store(&g)
 	e.signal()
@@ -19,7 +19,7 @@ func (e *Engine) Rotate(g block.Grant) {
 
 // buildRotation builds the block for a requested key rotation, if there is one. done means that no other block may be
 // built now. It is also true while a cluster formed by disaster recovery is waiting for its first rotation, which must
-// precede all other blocks (PROTOCOL K5).
+// precede all other blocks (internals/keys.md K5).
 func (e *Engine) buildRotation(t buildTarget, parent *statemachine.State, nowMs int64) (done bool, err error) {
 	if e.foundedCachedAt != t.term && e.cfg.Cluster != nil {
 		e.foundedTerm = e.cfg.Cluster.FoundedTerm()

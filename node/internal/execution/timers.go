@@ -10,9 +10,9 @@ import (
 // time, in case the clock has jumped.
 const maxTimerWait = time.Second
 
-// timerDelay returns how long the leader should wait before it builds a block just for scheduled messages (PROTOCOL
-// W1), or 0 to build the block now. Such a block is built only when no other block is in flight, so that a long queue
-// of scheduled messages does not delay client transactions.
+// timerDelay returns how long the leader should wait before it builds a block just for scheduled messages
+// (internals/execution.md W1), or 0 to build the block now. Such a block is built only when no other block is in
+// flight, so that a long queue of scheduled messages does not delay client transactions.
 func (e *Engine) timerDelay(t buildTarget, nowMs int64) time.Duration {
 	parent := e.states.get(t.tip.Hash)
 	if parent == nil {

@@ -145,7 +145,8 @@ func (e *Engine) tryMigrate(ctx context.Context, on replication.Ref, version str
 }
 
 // runFinalTrial runs the migration on st, the state after the old version's last block. It returns nil if this binary
-// lacks the new version, because the cluster could otherwise not be upgraded onto new machines (PROTOCOL U4).
+// lacks the new version, because the cluster could otherwise not be upgraded onto new machines (internals/execution.md
+// U4).
 //
 // It has its own semaphore, so that transactions never wait for a readiness check or a rehearsal.
 func (e *Engine) runFinalTrial(ctx context.Context, st *statemachine.State) error {

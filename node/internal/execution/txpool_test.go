@@ -15,7 +15,7 @@ import (
 )
 
 // TestRejectionListsRemovedAttempts verifies that a rejection lists the latest attempt from each origin, and
-// that those attempts leave the pool together with the transaction (PROTOCOL T3).
+// that those attempts leave the pool together with the transaction (internals/transactions.md T3).
 func TestRejectionListsRemovedAttempts(t *testing.T) {
 	w := newChainFixture(t)
 	p := newTxPool(settings.Default().Limits, nil)

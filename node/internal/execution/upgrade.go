@@ -19,8 +19,9 @@ import (
 const upgradePollInterval = time.Millisecond
 
 // InitiateUpgrade asks this leader to start the upgrade to the proposed version in its next block. The caller must have
-// checked that enough voters have that version (PROTOCOL U7). InitiateUpgrade has no effect if the proposal changes or
-// this node loses leadership first, if the final trial fails, or during the backoff after such a failure (U14).
+// checked that enough voters have that version (internals/execution.md U7). InitiateUpgrade has no effect if the
+// proposal changes or this node loses leadership first, if the final trial fails, or during the backoff after such a
+// failure (U14).
 func (e *Engine) InitiateUpgrade(p *statemachine.Proposal) {
 	e.initiate.Store(p)
 	e.signal()
@@ -65,7 +66,7 @@ func CheckCanExecute(ex *statemachine.Executor, st *statemachine.State) error {
 }
 
 // AwaitExecuted is like [FinalChain.Wait], but for client requests: it fails immediately instead of waiting for blocks
-// that this binary cannot execute (PROTOCOL U12). All its errors are 503 API errors.
+// that this binary cannot execute (internals/execution.md U12). All its errors are 503 API errors.
 func (f *FinalChain) AwaitExecuted(
 	ctx context.Context, ex *statemachine.Executor, h block.Height,
 ) (*statemachine.State, error) {
@@ -117,13 +118,13 @@ func (e *Engine) buildUpgrade(
 			return 0, true, err
 		}
 	} else if e.final.Height() < parent.Height() || !e.cfg.View.Load().MayActivate {
-		// Do not build on the old version's last block until it is committed (PROTOCOL U5) and enough voters have the
-		// new version (U9).
+		// Do not build on the old version's last block until it is committed (internals/execution.md U5) and enough
+		// voters have the new version (U9).
 		return upgradePollInterval, true, nil
 	}
 	// Build nothing without the current processor key, because it is possible that no member has it. A committed block
 	// would then stay unsigned forever, and no later block could become final, not even a rotation by the root keys
-	// (PROTOCOL K4).
+	// (internals/keys.md K4).
 	if key == nil {
 		return keyRetry, true, nil // cluster.KeyRotation fetches the key in the background
 	}
@@ -148,7 +149,7 @@ func (e *Engine) buildUpgrade(
 const keyRetry = 50 * time.Millisecond
 
 // buildInitiation builds the last block of the old version. That block makes the upgrade irrevocable, so it is proposed
-// only if the migration succeeds on its resulting state (PROTOCOL U14).
+// only if the migration succeeds on its resulting state (internals/execution.md U14).
 func (e *Engine) buildInitiation(
 	ctx context.Context, t buildTarget, parent *statemachine.State, key ed25519.PrivateKey, nowMs int64,
 ) error {
@@ -190,7 +191,8 @@ func (e *Engine) buildActivation(
 	started := time.Now()
 	go func() {
 		defer Supervise(e.cfg.Supervisor, trialHash(m.Version), "the migration to "+m.Version, rankNew)()
-		// Repeat the parent's timestamp, so that every leader gets the result of the final trial (PROTOCOL U14).
+		// Repeat the parent's timestamp, so that every leader gets the result of the final trial
+		// (internals/execution.md U14).
 		done <- e.buildUpgradeBlock(t, parent, key, m, statemachine.BuildSpec{NowMs: parent.TimeMs(), Watch: watch})
 	}()
 	switch r, ok := e.awaitActivation(parent, watch, done); {

@@ -113,7 +113,7 @@ func threadCPUTime() time.Duration {
 }
 
 // build runs [statemachine.Executor.Build], with a watchdog if the node has a supervisor. It returns errHandlerHung if
-// a handler hangs or ctx is canceled (PROTOCOL A3).
+// a handler hangs or ctx is canceled (internals/execution.md A3).
 func (e *Engine) build(
 	ctx context.Context, parent *statemachine.State, spec statemachine.BuildSpec, txs []*statemachine.Tx,
 ) (*block.Block, *statemachine.State, []statemachine.TxResult, error) {

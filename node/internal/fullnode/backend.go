@@ -185,7 +185,7 @@ func (b *Backend) SetUpgradeTo(version string) { b.node.upgradeTo.Store(&version
 func (b *Backend) UpgradeTo() string { return *b.node.upgradeTo.Load() }
 
 // IsObserver reports whether this node cannot execute blocks yet at state st, and follows the chain only by installing
-// snapshots (PROTOCOL U4).
+// snapshots (internals/execution.md U4).
 func (b *Backend) IsObserver(st *statemachine.State) bool { return b.node.Executor.NeedsSnapshot(st) }
 
 // CheckExecuted returns nil if this node computed the final state at height h by executing the blocks itself (see
@@ -215,8 +215,8 @@ func (n *Node) Status(st *statemachine.State) api.Status {
 		Health: health.Summary(problems), Problems: problems,
 		Syncing: n.BlocksBehind() > 0,
 	}
-	history := st.Versions()
-	for _, v := range history[:len(history)-1] {
+	ranges := st.Versions()
+	for _, v := range ranges[:len(ranges)-1] {
 		out.PastVersions = append(out.PastVersions, v.Version)
 	}
 	if p, busy := n.Installer.Progress(); busy {

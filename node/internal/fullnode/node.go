@@ -120,7 +120,7 @@ func Open(cfg *Config, files FDLimits, check DirCheck) (_ *Node, err error) {
 	n.Backend = &Backend{node: n}
 	n.Backend.SetUpgradeTo(cfg.UpgradeTo)
 	n.Monitor = health.NewMonitor(cfg.Logger, n.Metrics)
-	// Report every unexpected exit, even if no application work was running at the time (PROTOCOL A3).
+	// Report every unexpected exit, even if no application work was running at the time (internals/execution.md A3).
 	if d := cfg.LastCrash; !d.Time.IsZero() {
 		n.Monitor.Note("", d.Problem(), time.Until(d.Time.Add(execution.ProblemTTL)))
 	}

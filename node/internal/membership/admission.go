@@ -18,7 +18,7 @@ import (
 )
 
 // PeerList maintains the list of nodes that may connect to this node, and keeps the peer link in sync with it. Only
-// the cluster configuration can admit a node and define its key (PROTOCOL K8). The config file merely supplies
+// the cluster configuration can admit a node and define its key (internals/keys.md K8). The config file merely supplies
 // addresses, and the initial contacts for a node that has never had a configuration.
 //
 // Start, update, Offer and Refresh must be called from the owner loop. The other methods are safe for concurrent use.

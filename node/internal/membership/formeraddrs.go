@@ -25,7 +25,7 @@ type FormerAddr struct {
 
 // FormerAddrs lists the former addresses of a cluster. A machine that was removed while it was down still holds the
 // chain and the processor key, and may know none of the current members. They keep polling its address, so that it
-// cannot be recovered beside the running cluster (PROTOCOL F1).
+// cannot be recovered beside the running cluster (internals/recovery.md F1).
 //
 // The list has its own file in meta_dir, which a release that does not know the list leaves alone. FormerAddrs is safe
 // for concurrent use.

@@ -81,7 +81,7 @@ func NewKeyRotation(cfg KeyRotationConfig) *KeyRotation {
 func (k *KeyRotation) signers() block.Signers { return k.cfg.Chain.State().Signers() }
 
 // Run keeps the keyring in sync with the chain until ctx is canceled, fetching the current processor key if this node
-// lacks it. On the first leader after a disaster recovery, it also rotates the key (PROTOCOL K5).
+// lacks it. On the first leader after a disaster recovery, it also rotates the key (internals/keys.md K5).
 func (k *KeyRotation) Run(ctx context.Context) {
 	failures := 0
 	for range wait.Ticks(ctx, keysInterval, nil) {
@@ -145,8 +145,8 @@ func (k *KeyRotation) syncKeyring(ctx context.Context) error {
 }
 
 // RequiredVoterCount returns the total number of voters that a recovered cluster needs before it builds its first
-// block, or 0 if the cluster is not waiting for voters (PROTOCOL K5). It always returns 0 on a learner, which cannot
-// tell whether the cluster is waiting or whether it has merely not received the rotation block yet.
+// block, or 0 if the cluster is not waiting for voters (internals/keys.md K5). It always returns 0 on a learner, which
+// cannot tell whether the cluster is waiting or whether it has merely not received the rotation block yet.
 func (k *KeyRotation) RequiredVoterCount() int {
 	if k.cfg.Cluster.FoundedTerm() <= k.signers().Latest().FoundedTerm {
 		return 0
@@ -160,7 +160,7 @@ func (k *KeyRotation) RequiredVoterCount() int {
 }
 
 // CheckRecovering returns an error while a recovered cluster is waiting for more voters. The cluster accepts no
-// transactions during that time, because their receipts would be backed by too few disks (PROTOCOL K5).
+// transactions during that time, because their receipts would be backed by too few disks (internals/keys.md K5).
 func (k *KeyRotation) CheckRecovering() *api.Error {
 	wanted := k.RequiredVoterCount()
 	if wanted == 0 {
@@ -227,8 +227,8 @@ func (k *KeyRotation) PrepareRotation(forRoot bool) (adminapi.RotationRequest, e
 }
 
 // RotateProcessor distributes the key in grant g to all members, and returns once a final block has made it the
-// processor key. All voters must receive the key, or a majority of them if force is set (PROTOCOL K4). It is safe to
-// retry. Errors meant for the operator are of type *api.Error.
+// processor key. All voters must receive the key, or a majority of them if force is set (internals/keys.md K4). It is
+// safe to retry. Errors meant for the operator are of type *api.Error.
 func (k *KeyRotation) RotateProcessor(ctx context.Context, g block.Grant, force bool) error {
 	for given := false; ; given = true {
 		st := k.cfg.Chain.State()
@@ -314,7 +314,7 @@ func (k *KeyRotation) distribute(ctx context.Context, public block.Key, force bo
 
 // checkCurrent returns an error if the leader may have a newer configuration than cfg. An outdated configuration may
 // still admit a revoked node key, so a node with an outdated configuration must neither send nor receive a new
-// processor key (PROTOCOL K8).
+// processor key (internals/keys.md K8).
 func (k *KeyRotation) checkCurrent(ctx context.Context, cfg core.Configuration) error {
 	v := k.cfg.View.Load()
 	if v.Leading {

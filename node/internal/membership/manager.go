@@ -61,9 +61,9 @@ type Manager struct {
 // NewManager returns a Manager.
 func NewManager(cfg ManagerConfig) *Manager { return &Manager{cfg: cfg} }
 
-// MemberChange applies one membership change, and returns once a majority has stored it. If the member to be removed is
+// ChangeMember applies one membership change, and returns once a majority has stored it. If the member to be removed is
 // the leader, it transfers leadership first. Errors meant for the operator are of type *api.Error.
-func (m *Manager) MemberChange(ctx context.Context, req adminapi.MemberRequest) error {
+func (m *Manager) ChangeMember(ctx context.Context, req adminapi.MemberRequest) error {
 	v := m.awaitTakeover(ctx)
 	if v.Leader == "" {
 		return apierror.NoLeader(0)
@@ -72,7 +72,7 @@ func (m *Manager) MemberChange(ctx context.Context, req adminapi.MemberRequest) 
 		if err := checkRemovable(m.cfg.Election.Status().Cfg, req); err != nil {
 			return err
 		}
-		if err := m.LeaderTransfer(ctx, ""); err != nil {
+		if err := m.TransferLeadership(ctx, ""); err != nil {
 			return err
 		}
 		if v = m.cfg.View.Load(); v.Leading || v.Leader == "" {
@@ -103,7 +103,7 @@ func (m *Manager) ChangeForPeer(ctx context.Context, req adminapi.MemberRequest)
 	if !m.awaitTakeover(ctx).Leading {
 		return fmt.Errorf("%s is not the leader", m.cfg.ID)
 	}
-	return m.MemberChange(ctx, req)
+	return m.ChangeMember(ctx, req)
 }
 
 func (m *Manager) changeAsLeader(ctx context.Context, req adminapi.MemberRequest) error {
@@ -343,9 +343,9 @@ func MemberChanges(old, now core.Configuration) []api.MemberEvent {
 	return out
 }
 
-// LeaderTransfer transfers leadership to the given voter, or to the most suitable voter if to is "". It returns
+// TransferLeadership transfers leadership to the given voter, or to the most suitable voter if to is "". It returns
 // once another node is the leader. Errors meant for the operator are of type *api.Error.
-func (m *Manager) LeaderTransfer(ctx context.Context, to string) error {
+func (m *Manager) TransferLeadership(ctx context.Context, to string) error {
 	v := m.awaitTakeover(ctx)
 	switch {
 	case v.Leader == "":
@@ -389,7 +389,7 @@ func (m *Manager) TransferForPeer(ctx context.Context, to string) error {
 	if !m.awaitTakeover(ctx).Leading {
 		return fmt.Errorf("%s is not the leader", m.cfg.ID)
 	}
-	return m.LeaderTransfer(ctx, to)
+	return m.TransferLeadership(ctx, to)
 }
 
 // forwardError translates the error from a request forwarded to the leader into an error for the operator.

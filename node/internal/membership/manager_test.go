@@ -209,7 +209,7 @@ func TestLeaderChangesMembers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m, election, _, _ := newMembership(x.voters)
 			election.err = x.err
-			err := m.MemberChange(t.Context(), x.req)
+			err := m.ChangeMember(t.Context(), x.req)
 			if x.status != 0 {
 				wantStatus(t, err, x.status, x.text)
 			} else if err != nil {
@@ -228,9 +228,9 @@ func TestOldBlocksAreNotRemoved(t *testing.T) {
 	m, election, _, _ := newMembership(3)
 	m.cfg.Reports = bases{90, 1, 80}
 	req := adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node2"}
-	wantStatus(t, m.MemberChange(t.Context(), req), 422, "only node2 stores blocks 1 to 79")
+	wantStatus(t, m.ChangeMember(t.Context(), req), 422, "only node2 stores blocks 1 to 79")
 	req.Force = true
-	if err := m.MemberChange(t.Context(), req); err != nil || len(election.calls) != 1 {
+	if err := m.ChangeMember(t.Context(), req); err != nil || len(election.calls) != 1 {
 		t.Errorf("forced: %v, %v", election.calls, err)
 	}
 }
@@ -241,16 +241,16 @@ func TestRemovalKeepsAQuorumOfCopies(t *testing.T) {
 	m, election, _, _ := newMembership(4)
 	req := adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node2"}
 	m.cfg.Reports = bases{1, 1, 80, 90}
-	wantStatus(t, m.MemberChange(t.Context(), req), 422, "blocks 1 to 79 have 1 of 2 copies (only node1)")
+	wantStatus(t, m.ChangeMember(t.Context(), req), 422, "blocks 1 to 79 have 1 of 2 copies (only node1)")
 	req.AllowFewerCopies = true
-	if err := m.MemberChange(t.Context(), req); err != nil || len(election.calls) != 1 {
+	if err := m.ChangeMember(t.Context(), req); err != nil || len(election.calls) != 1 {
 		t.Errorf("with the override: %v, %v", election.calls, err)
 	}
 	m.cfg.Reports = bases{80, 1, 80, 90}
-	wantStatus(t, m.MemberChange(t.Context(), req), 422, "only node2 stores blocks 1 to 79")
+	wantStatus(t, m.ChangeMember(t.Context(), req), 422, "only node2 stores blocks 1 to 79")
 	req.AllowFewerCopies = false
 	m.cfg.Reports = bases{1, 1, 1, 90}
-	if err := m.MemberChange(t.Context(), req); err != nil {
+	if err := m.ChangeMember(t.Context(), req); err != nil {
 		t.Errorf("with two of three copies left: %v", err)
 	}
 }
@@ -260,7 +260,7 @@ func TestConcurrentRemovalsKeepOldBlocks(t *testing.T) {
 	m, election, _, _ := newMembership(5)
 	m.cfg.Reports = bases{80, 80, 80, 1, 1}
 	election.meanwhile = func() { election.cfg.Members = election.cfg.Members[:4] }
-	err := m.MemberChange(t.Context(), adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node4"})
+	err := m.ChangeMember(t.Context(), adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node4"})
 	wantStatus(t, err, 422, "only node4 stores blocks 1 to 79")
 }
 
@@ -271,7 +271,7 @@ func removeWhileAnotherLeaves(t *testing.T, prepare func(*Manager)) (*fakeElecti
 	m, election, _, _ := newMembership(3)
 	prepare(m)
 	election.meanwhile = func() { election.cfg.Members[2].Voter = false }
-	return election, m.MemberChange(t.Context(), adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node2"})
+	return election, m.ChangeMember(t.Context(), adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node2"})
 }
 
 // TestMembersAreCheckedInTurn verifies that a request is checked against the configuration at the time when the change
@@ -292,11 +292,11 @@ func TestReplacementIsCheckedInTurn(t *testing.T) {
 	req := adminapi.MemberRequest{
 		Op: adminapi.MemberReplace, ID: "node3", Key: hex.EncodeToString(clustertest.Key(9)), Addr: "10.0.0.9:7000", Force: true,
 	}
-	if err := m.MemberChange(t.Context(), req); err != nil {
+	if err := m.ChangeMember(t.Context(), req); err != nil {
 		t.Fatal(err)
 	}
 	election.meanwhile = func() { link.Set("node2", nil) }
-	wantStatus(t, m.MemberChange(t.Context(), req), 422, "the only available voters would be node1,")
+	wantStatus(t, m.ChangeMember(t.Context(), req), 422, "the only available voters would be node1,")
 	if len(election.calls) != 1 {
 		t.Errorf("carried out: %v", election.calls)
 	}
@@ -310,7 +310,7 @@ func TestLeaderRemovesItself(t *testing.T) {
 	link.Set("node2", next)
 	election.moved = func(core.NodeID) { *view = replication.View{Leader: "node2"} }
 	req := adminapi.MemberRequest{Op: adminapi.MemberRemove, ID: "node1"}
-	if err := m.MemberChange(t.Context(), req); err != nil || !reflect.DeepEqual(next.got, []any{req}) {
+	if err := m.ChangeMember(t.Context(), req); err != nil || !reflect.DeepEqual(next.got, []any{req}) {
 		t.Errorf("%v, the new leader received %v", err, next.got)
 	}
 }
@@ -331,18 +331,18 @@ func TestRequestsGoToTheLeader(t *testing.T) {
 	m, _, view, link := newMembership(3)
 	*view = replication.View{}
 	req := adminapi.MemberRequest{Op: adminapi.MemberPromote, ID: "node3"}
-	wantStatus(t, m.MemberChange(t.Context(), req), 503, "")
-	wantStatus(t, m.LeaderTransfer(t.Context(), ""), 503, "")
+	wantStatus(t, m.ChangeMember(t.Context(), req), 503, "")
+	wantStatus(t, m.TransferLeadership(t.Context(), ""), 503, "")
 	*view = replication.View{Leader: "node2"}
-	wantStatus(t, m.MemberChange(t.Context(), req), 503, "request to the leader node2") // it is not connected
+	wantStatus(t, m.ChangeMember(t.Context(), req), 503, "request to the leader node2") // it is not connected
 	leader := &leadingPeer{err: &api.Error{Status: 422, Code: api.CodeRejected, Message: "no"}}
 	link.Set("node2", leader)
-	wantStatus(t, m.MemberChange(t.Context(), req), 422, "no")
-	wantStatus(t, m.LeaderTransfer(t.Context(), "node3"), 422, "no")
+	wantStatus(t, m.ChangeMember(t.Context(), req), 422, "no")
+	wantStatus(t, m.TransferLeadership(t.Context(), "node3"), 422, "no")
 	if !reflect.DeepEqual(leader.got, []any{req, "node3"}) {
 		t.Errorf("the leader received %v", leader.got)
 	}
-	if err := m.LeaderTransfer(t.Context(), "node2"); err != nil {
+	if err := m.TransferLeadership(t.Context(), "node2"); err != nil {
 		t.Errorf("node2 leads already: %v", err)
 	}
 	for _, err := range []error{m.ChangeForPeer(t.Context(), req), m.TransferForPeer(t.Context(), "")} {
@@ -359,7 +359,7 @@ func TestForwardedTransferWaitsForNewLeader(t *testing.T) {
 		*view = replication.View{Leader: "node2", Term: 1}
 		link.Set("node2", &leadingPeer{})
 		done := make(chan error, 1)
-		go func() { done <- m.LeaderTransfer(t.Context(), "node3") }()
+		go func() { done <- m.TransferLeadership(t.Context(), "node3") }()
 		synctest.Wait()
 		m.cfg.View.Store(&replication.View{Term: 2}) // this node has voted
 		synctest.Wait()
@@ -384,7 +384,7 @@ func TestTransferErrors(t *testing.T) {
 	} {
 		m, election, _, _ := newMembership(3)
 		election.err = cause
-		wantStatus(t, m.LeaderTransfer(t.Context(), "node2"), status, "")
+		wantStatus(t, m.TransferLeadership(t.Context(), "node2"), status, "")
 	}
 }
 
@@ -416,7 +416,7 @@ func TestObservePublishesDifferences(t *testing.T) {
 func TestAddedKeyIsChecked(t *testing.T) {
 	m, election, _, _ := newMembership(3)
 	add := func(id, addr string) error {
-		return m.MemberChange(t.Context(), adminapi.MemberRequest{
+		return m.ChangeMember(t.Context(), adminapi.MemberRequest{
 			Op: adminapi.MemberAdd, ID: id, Key: hex.EncodeToString(clustertest.Key(9)), Addr: addr, Force: true,
 		})
 	}

@@ -128,8 +128,8 @@ func (s StoredPeers) isAuthoritative(self peer.Peer) bool {
 	return slices.Equal(local.Key[:], self.PublicKey)
 }
 
-// Contacts returns the local node and the nodes that it may connect to while it has no cluster configuration (PROTOCOL
-// K8).
+// Contacts returns the local node and the nodes that it may connect to while it has no cluster configuration
+// (internals/keys.md K8).
 func (s StoredPeers) Contacts(cfg peer.Config) []peer.Peer {
 	if self := cfg.Self(); s.isAuthoritative(self) {
 		return s.overlay([]peer.Peer{self}, self, cfg.Peers)

@@ -119,7 +119,7 @@ func TestReplacedKeyEndsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := running(t, 3, nil)
 		c.lead(0)
-		if err := c.nodes[0].Admin.MemberChange(within(t), adminapi.MemberRequest{
+		if err := c.nodes[0].Admin.ChangeMember(within(t), adminapi.MemberRequest{
 			Op: adminapi.MemberAdd, ID: "node3", Key: fmt.Sprintf("%x", []byte(pubKey(testKey(77)))),
 			Addr: "127.0.0.9:7000", Force: true,
 		}); err != nil {

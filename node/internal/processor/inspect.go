@@ -63,7 +63,7 @@ func (in *inspector) inspectLocal(ctx context.Context, topic adminapi.Topic) (an
 	switch topic {
 	case adminapi.TopicCluster:
 		return in.poller.PollCluster(ctx), nil
-	case adminapi.TopicHistory:
+	case adminapi.TopicTimeline:
 		return in.timeline.Entries(), nil
 	case adminapi.TopicDiagnostics:
 		return in.diagnostics(ctx), nil

@@ -35,8 +35,8 @@ func (c *Config) recoveryConfig(ex *statemachine.Executor, keys *keyring.Ring) r
 	return r
 }
 
-// watchSplitBrain stops the node if it detects a split brain, that is, another cluster running the same chain (PROTOCOL
-// F4).
+// watchSplitBrain stops the node if it detects a split brain, that is, another cluster running the same chain
+// (internals/recovery.md F4).
 func (n *Node) watchSplitBrain(ctx context.Context) {
 	if err := n.agent.Watch(ctx); err != nil {
 		n.fullNode.Fail(err)

@@ -12,7 +12,8 @@ import (
 	"github.com/baton-ha/baton/raftify/driver"
 )
 
-// This file decides which node keys are trusted during a recovery (PROTOCOL K9) and during a split-brain dispute.
+// This file decides which node keys are trusted during a recovery (internals/keys.md K9) and during a split-brain
+// dispute.
 
 func (c *Config) peersFile() membership.PeersFile {
 	return membership.PeersFile{Disk: c.Disk, Dir: c.MetaDir, ID: c.ID}
@@ -52,8 +53,8 @@ func (c *Config) isRevoked(n Node, lists []membership.StoredPeers) bool {
 	})
 }
 
-// checkNotRevoked returns ErrRefused if the old cluster has revoked this node's key, unless Force.Key is set (PROTOCOL
-// K9).
+// checkNotRevoked returns ErrRefused if the old cluster has revoked this node's key, unless Force.Key is set
+// (internals/keys.md K9).
 func (c *Config) checkNotRevoked(own Node, lists []membership.StoredPeers, o *Options) error {
 	if !c.isRevoked(own, lists) || o.Force.Key {
 		return nil
@@ -64,8 +65,8 @@ func (c *Config) checkNotRevoked(own Node, lists []membership.StoredPeers, o *Op
 }
 
 // checkAllResponding returns ErrRefused unless every other member either responds or is listed in lost, but not both
-// (PROTOCOL F1). An unresponsive member may merely be stopped, in which case it may have acknowledged blocks that this
-// node lacks, or may later form a cluster of its own.
+// (internals/recovery.md F1). An unresponsive member may merely be stopped, in which case it may have acknowledged
+// blocks that this node lacks, or may later form a cluster of its own.
 func (c *Config) checkAllResponding(lists []membership.StoredPeers, others []*NodeStatus, lost []string) error {
 	for _, id := range lost {
 		if c.isResponding(id, others) {
@@ -107,7 +108,7 @@ func (c *Config) unresponsiveMembers(lists []membership.StoredPeers, others []*N
 }
 
 // inviteMembers records each other member known to this machine in f.Invited if it responded with a valid node key, and
-// otherwise in f.Removed (PROTOCOL K9). It returns the statuses of the invited members.
+// otherwise in f.Removed (internals/keys.md K9). It returns the statuses of the invited members.
 func (c *Config) inviteMembers(
 	f *Formation, lists []membership.StoredPeers, others []*NodeStatus,
 ) (invited []*NodeStatus) {
@@ -128,7 +129,7 @@ func (c *Config) inviteMembers(
 
 // These prefixes separate the two kinds of message that are signed with a node key: a member's disputes, and a
 // `recover keep` request. Only the node key proves that the sender is a member, or is a command on that member's
-// machine. A processor key is not enough, because every lost machine holds one too (PROTOCOL F4).
+// machine. A processor key is not enough, because every lost machine holds one too (internals/recovery.md F4).
 const (
 	disputesDomain = "baton/recovery/disputes/v1\n"
 	keepDomain     = "baton/recovery/keep/v1\n"

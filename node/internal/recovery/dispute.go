@@ -10,8 +10,8 @@ import (
 )
 
 // Dispute records that this node's cluster has detected another cluster running the same chain, and whether our
-// cluster may keep signing regardless (PROTOCOL F4). The other cluster keeps its own record. The most that it can do
-// to our cluster is halt it, and an operator can always end the halt with [State.resolveDisputes].
+// cluster may keep signing regardless (internals/recovery.md F4). The other cluster keeps its own record. The most that
+// it can do to our cluster is halt it, and an operator can always end the halt with [State.resolveDisputes].
 type Dispute struct {
 	// With is the ID of the other cluster.
 	With block.Hash `json:"with"`

@@ -79,7 +79,7 @@ func newClient(c *Config) *client {
 }
 
 // errNoKey is returned if two nodes have no processor key in common, or if all the keys that they share have been
-// revoked (PROTOCOL K6).
+// revoked (internals/keys.md K6).
 var errNoKey = errors.New("the two nodes share no processor key that is valid for both: install the output of `key " +
 	"export-processor` on the node that lacks the current key")
 

@@ -15,9 +15,9 @@ import (
 // logInterval is how often a HaltedNode logs the reason for the halt.
 const logInterval = 30 * time.Second
 
-// HaltedNode runs instead of the node while a possible split brain keeps its data directory halted (PROTOCOL F4). It
-// exchanges statuses on the peer port, and responds to every client with 503 and the reason for the halt. Create it
-// with NewHaltedNode, and call Run once.
+// HaltedNode runs instead of the node while a possible split brain keeps its data directory halted
+// (internals/recovery.md F4). It exchanges statuses on the peer port, and responds to every client with 503 and the
+// reason for the halt. Create it with NewHaltedNode, and call Run once.
 type HaltedNode struct {
 	agent *Agent
 	link  *peer.Link

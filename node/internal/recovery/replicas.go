@@ -12,7 +12,7 @@ import (
 	"github.com/baton-ha/baton/node/internal/server"
 )
 
-// This file compares the surviving chain with the chains of the running replicas (PROTOCOL F15).
+// This file compares the surviving chain with the chains of the running replicas (internals/recovery.md F15).
 
 // listenForReplicas accepts the replicas' reports on sync.listen, as the running node would, until stop is called.
 func (c *Config) listenForReplicas(ctx context.Context, into *cluster.ReplicaTracker) (stop func(), err error) {

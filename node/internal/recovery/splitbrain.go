@@ -12,8 +12,8 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// handlePeerStatus processes the status of another node, and persists any resulting change, such as a halt (PROTOCOL
-// F4).
+// handlePeerStatus processes the status of another node, and persists any resulting change, such as a halt
+// (internals/recovery.md F4).
 func (a *Agent) handlePeerStatus(own, other *NodeStatus) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

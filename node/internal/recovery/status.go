@@ -64,7 +64,7 @@ type NodeStatus struct {
 	Tail     []block.Hash `json:"tail,omitempty"`
 	Position Position     `json:"position"`
 	// Served is the term of the latest recovery in this chain that has served clients, which a cluster does only after
-	// it has rotated the processor key (PROTOCOL K5). It is 0 if there was none.
+	// it has rotated the processor key (internals/keys.md K5). It is 0 if there was none.
 	Served core.Term `json:"served_term,omitempty"`
 	// Problems lists the reasons why the directory may lack blocks that its node has acknowledged.
 	Problems []string `json:"problems,omitempty"`
@@ -260,8 +260,9 @@ func (s *NodeStatus) hasRecentBlock(r Ref) bool {
 }
 
 // bestChain returns the node whose chain a recovery should continue from: the node with the highest Position among
-// those that hold the latest final block (PROTOCOL F2). Ties are broken in favor of the node that retains the most old
-// blocks, to which a shorter chain can link, then the node with the highest final block, and then the first node.
+// those that hold the latest final block (internals/recovery.md F2). Ties are broken in favor of the node that retains
+// the most old blocks, to which a shorter chain can link, then the node with the highest final block, and then the
+// first node.
 func bestChain(all []*NodeStatus) *NodeStatus {
 	latest := slices.MaxFunc(all, func(a, b *NodeStatus) int { return cmp.Compare(a.Final.Height, b.Final.Height) })
 	holders := slices.DeleteFunc(slices.Clone(all), func(s *NodeStatus) bool { return !s.hasRecentBlock(latest.Final) })

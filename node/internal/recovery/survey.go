@@ -19,8 +19,8 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// This file discovers the other nodes on behalf of Start, and decides whether their cluster is really gone (PROTOCOL
-// F1).
+// This file discovers the other nodes on behalf of Start, and decides whether their cluster is really gone
+// (internals/recovery.md F1).
 
 // listenDuration is how long Start waits to be contacted by nodes that it does not know. A node without a leader
 // contacts all known addresses once per watchInterval, but its previous attempt may still be waiting to connect. The
@@ -134,7 +134,8 @@ func (a *Agent) awaitStepDown(ctx context.Context, own *NodeStatus) []Reply {
 	}
 }
 
-// checkNoLiveCluster returns ErrRefused if the replies show that another cluster may still commit blocks (PROTOCOL F1).
+// checkNoLiveCluster returns ErrRefused if the replies show that another cluster may still commit blocks
+// (internals/recovery.md F1).
 func (a *Agent) checkNoLiveCluster(replies []Reply, o *Options) error {
 	clusters := map[block.Hash][]*NodeStatus{}
 	for _, r := range replies {

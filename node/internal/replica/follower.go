@@ -176,7 +176,7 @@ func (f *follower) ReplaceChain(_ context.Context, s *blockstore.SnapshotInstall
 	f.extending.Lock()
 	defer f.extending.Unlock()
 	if f.forked != nil {
-		return f.forked // leave the lost blocks where the operator expects to find them (PROTOCOL F5)
+		return f.forked // leave the lost blocks where the operator expects to find them (internals/recovery.md F5)
 	}
 	if h := s.Final.Block.Header.Height; h <= f.chain.Final().Height() {
 		return fmt.Errorf("the snapshot at block %d is not newer than this node's chain", h)
@@ -194,7 +194,7 @@ func (f *follower) checkPruned(ctx context.Context, next block.Height) {
 }
 
 // checkOutdated returns an error that explains why this binary cannot follow the chain any further, or nil if it can
-// (PROTOCOL U3).
+// (internals/execution.md U3).
 func (f *follower) checkOutdated() error {
 	err := f.fullNode.CheckAppVersion()
 	if err != nil && !f.fullNode.Executor.NeedsSnapshot(f.fullNode.Final.State()) {

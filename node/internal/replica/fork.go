@@ -66,7 +66,7 @@ func (f *forkDetector) checkHalted() error {
 }
 
 // CheckFork implements reads.ForkDetector. It returns a 503 API error if the replica has halted, or if its chain
-// conflicts with the processors' chain (PROTOCOL F5).
+// conflicts with the processors' chain (internals/recovery.md F5).
 func (f *forkDetector) CheckFork() error {
 	if err := f.checkHalted(); err != nil {
 		return err
@@ -93,7 +93,7 @@ func (f *forkDetector) run(ctx context.Context) {
 }
 
 // compareChains asks all processors whether this replica's latest block is on their chain, and updates forked
-// (PROTOCOL F5). The responses are not signed, so a later comparison can reverse the result.
+// (internals/recovery.md F5). The responses are not signed, so a later comparison can reverse the result.
 func (f *forkDetector) compareChains(ctx context.Context) agreement {
 	local := f.final.State()
 	if local.Height() == 0 {
@@ -181,7 +181,7 @@ func reportsFork(problems []api.Problem) bool {
 }
 
 // compareKeys detects a recovery even if the processors have pruned the block. A recovered cluster starts with a key
-// rotation (PROTOCOL K5), so its key at the height of an undone block is not the key that signed that block.
+// rotation (internals/keys.md K5), so its key at the height of an undone block is not the key that signed that block.
 func (u *upstream) compareKeys(ctx context.Context, url string, local *statemachine.State) agreement {
 	var keys api.Keys
 	if !u.get(ctx, url, "/v1/keys", maxKeysBytes, func(d *json.Decoder) error { return d.Decode(&keys) }) {

@@ -59,8 +59,8 @@ func (r *reporter) reportProblems(ctx context.Context) {
 }
 
 // reportVersions periodically posts the application versions in this binary and the end of the chain to every source,
-// until ctx is canceled. An upgrade then does not leave this replica behind unnoticed (PROTOCOL U15), and a recovery
-// does not drop its blocks (F15).
+// until ctx is canceled. An upgrade then does not leave this replica behind unnoticed (internals/execution.md U15), and
+// a recovery does not drop its blocks (F15).
 func (r *reporter) reportVersions(ctx context.Context) {
 	sources := r.cfg.NewHTTPClient()
 	defer sources.CloseIdleConnections()

@@ -37,7 +37,7 @@ func (f *forwarder) SubmitParsed(ctx context.Context, txs []statemachine.ParseRe
 	out := make([]api.Outcome, len(txs))
 	compare := sync.OnceValue(func() agreement { return f.fork.compareChains(ctx) })
 	// This binary cannot execute new blocks, so return existing receipts and send the client to another node for the
-	// rest (PROTOCOL U12).
+	// rest (internals/execution.md U12).
 	if other := execution.CheckCanExecute(f.fullNode.Executor, f.fullNode.Final.State()); other != nil {
 		for i, p := range txs {
 			out[i].Err = other
@@ -51,7 +51,8 @@ func (f *forwarder) SubmitParsed(ctx context.Context, txs []statemachine.ParseRe
 	var parsed []*statemachine.Tx
 	var places []*api.Outcome
 	for i, p := range txs {
-		if p.Tx == nil { // invalid messages are forwarded, because the nonce is checked first (PROTOCOL T4)
+		// Invalid messages are forwarded, because the nonce is checked first (internals/transactions.md T4).
+		if p.Tx == nil {
 			out[i].Err = submit.ClientError(p.Fault)
 			submit.LogRejection(&f.log, p.Raw, out[i].Err)
 			continue
@@ -145,7 +146,7 @@ func (f *forwarder) verifyReceipt(ctx context.Context, got api.Receipt) (api.Rec
 
 // verifyKeyUsed verifies a processor's key_used response to tx, which reports a payment just as a receipt does. It
 // waits until this node has the record's block, and returns key_used if its own state contains the same record.
-// Otherwise it returns [apierror.UnknownOutcome] (PROTOCOL T8).
+// Otherwise it returns [apierror.UnknownOutcome] (internals/transactions.md T8).
 //
 // Unlike other rejections, a verified key_used holds even if another processor still has a copy of tx, because that
 // copy cannot execute either.

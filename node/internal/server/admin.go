@@ -185,7 +185,7 @@ func (a *Admin) postMembers(w http.ResponseWriter, r *http.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
-	if err := a.backend.MemberChange(ctx, req); err != nil {
+	if err := a.backend.ChangeMember(ctx, req); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) && r.Context().Err() == nil {
 			return apierror.Unavailable("membership change did not complete within " + adminTransferTimeout.String() +
 				"; it may still take effect")
@@ -207,7 +207,7 @@ func (a *Admin) postTransfer(w http.ResponseWriter, r *http.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), adminTransferTimeout)
 	defer cancel()
-	if err := a.backend.LeaderTransfer(ctx, req.To); err != nil {
+	if err := a.backend.TransferLeadership(ctx, req.To); err != nil {
 		if errors.Is(err, context.DeadlineExceeded) && r.Context().Err() == nil {
 			return apierror.Unavailable("no other node became leader within " + adminTransferTimeout.String())
 		}

@@ -350,7 +350,7 @@ func (b *backend) Export(_ context.Context, w io.Writer, from, to block.Height, 
 	return errors.New("the disk is damaged")
 }
 
-func (b *backend) MemberChange(_ context.Context, req adminapi.MemberRequest) error {
+func (b *backend) ChangeMember(_ context.Context, req adminapi.MemberRequest) error {
 	if req.ID == "stranger" {
 		return apierror.Rejected("no such member")
 	}
@@ -382,7 +382,9 @@ func (b *backend) CancelUpgrade(context.Context) error {
 	return nil
 }
 
-func (b *backend) LeaderTransfer(ctx context.Context, to string) error { return b.transfer(ctx, to) }
+func (b *backend) TransferLeadership(ctx context.Context, to string) error {
+	return b.transfer(ctx, to)
+}
 
 // serve starts a server on a free port and returns its URL. The server is stopped when the test ends.
 func serve(t *testing.T, b *backend, change func(*server.Config)) string {

@@ -19,8 +19,8 @@ type scopeRequirement []settings.Scope
 
 const anyScope = settings.ScopeSubmit | settings.ScopeRead | settings.ScopeMonitor
 
-// authenticator checks the bearer tokens of requests (PROTOCOL S4). It is safe for concurrent use. A nil authenticator
-// admits every request.
+// authenticator checks the bearer tokens of requests (internals/execution.md S4). It is safe for concurrent use. A nil
+// authenticator admits every request.
 type authenticator struct {
 	tokens atomic.Pointer[settings.Tokens]
 

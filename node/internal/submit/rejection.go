@@ -14,7 +14,7 @@ import (
 
 // ReceiveRejection records the leader's rejection of a forwarded transaction. The client gets the rejection once the
 // block that it was decided on is final. Only a rejection of the latest attempt is accepted, because only then is it
-// certain that no other attempt can still be executed (PROTOCOL T3).
+// certain that no other attempt can still be executed (internals/transactions.md T3).
 func (t *Tracker) ReceiveRejection(r peerapi.Rejection) {
 	t.mu.Lock()
 	p := t.pending[r.Hash]

@@ -81,7 +81,7 @@ type MigrationTester interface {
 }
 
 // Coordinator carries out an operator's requests about upgrades, on any node. On the leader, it also switches the chain
-// to a proposed code version as soon as all voters are ready (PROTOCOL U7).
+// to a proposed code version as soon as all voters are ready (internals/execution.md U7).
 type Coordinator struct {
 	cfg    Config
 	logged time.Time // when the voters that are not ready were last logged
@@ -127,8 +127,8 @@ func (u *Coordinator) switchIfReady(ctx context.Context, st *statemachine.State,
 
 // enoughNodesReady reports whether enough nodes are ready for the upgrade: as many as there are voters, or a majority
 // of that number if force is set. Ready learners count too, because after the switch they are promoted in place of
-// voters that lack the new code (PROTOCOL U7, U9). A learner that has left the voters on request does not count,
-// because it is not promoted automatically (PROTOCOL R16).
+// voters that lack the new code (internals/execution.md U7, U9). A learner that has left the voters on request does not
+// count, because it is not promoted automatically (PROTOCOL R16).
 func (u *Coordinator) enoughNodesReady(ready []string, force bool) bool {
 	cfg, have := u.cfg.Election.Status().Cfg, 0
 	for _, id := range ready {

@@ -26,7 +26,8 @@ type MemberInspector interface {
 // warning for each member that did not respond. If a member has only just started, it first waits a few seconds for the
 // replicas to report to that member. It returns an error only if ctx is done.
 //
-// Any client can forge a report, so the result must never delay an upgrade that is already proposed (PROTOCOL U15).
+// Any client can forge a report, so the result must never delay an upgrade that is already proposed
+// (internals/execution.md U15).
 func (u *Coordinator) ReplicaProblems(
 	ctx context.Context, version string,
 ) (problems, warnings []string, err error) {
@@ -60,13 +61,14 @@ func (u *Coordinator) outdatedReplicas(ctx context.Context, st *statemachine.Sta
 		list, _ := u.collectReplicas(ctx)
 		return replicasWithout(list.Replicas, p.Version), list.Overflow
 	}
-	history := st.Versions()
-	if len(history) == 1 {
+	ranges := st.Versions()
+	if len(ranges) == 1 {
 		return nil, false // the chain has never switched, so it has left no replica behind
 	}
-	// A replica that contains only future versions is an observer, which needs no other binary (PROTOCOL U4).
+	// A replica that contains only future versions is an observer, which needs no other binary (internals/execution.md
+	// U4).
 	isObserver := func(r api.Replica) bool {
-		return !slices.ContainsFunc(history, func(v statemachine.VersionRange) bool {
+		return !slices.ContainsFunc(ranges, func(v statemachine.VersionRange) bool {
 			return slices.Contains(r.CodeVersions, v.Version)
 		})
 	}

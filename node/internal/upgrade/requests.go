@@ -74,7 +74,8 @@ func (u *Coordinator) RequestUpgrade(ctx context.Context, req adminapi.UpgradeRe
 	if err != nil {
 		return nil, apierror.Unavailable(err.Error())
 	}
-	// An operator repeats a pending proposal to add --force. A forged report must not prevent that (PROTOCOL U15).
+	// An operator repeats a pending proposal to add --force. A forged report must not prevent that
+	// (internals/execution.md U15).
 	st := u.cfg.Chain.State()
 	pending := st.Proposal() != nil && st.Proposal().Version == req.Version
 	if len(outdated) > 0 && !req.IgnoreReplicas && !pending {

@@ -397,7 +397,8 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 			return true
 		case isTimeout(err):
 		case earlyIsOpen && isNonceTooHigh(err, op.Nonce):
-			// A node may still have held the early submission, and returned its rejection (PROTOCOL T3). Try again.
+			// A node may still have held the early submission, and returned its rejection (internals/transactions.md
+			// T3). Try again.
 			earlyIsOpen = false
 		case l.expired(err): // The nonce has been used, but we can no longer learn the payment's position.
 			attempts.finish(op)
@@ -409,7 +410,7 @@ func (l *Load) pay(ctx context.Context, cl *client.Client, chain client.Chain, o
 			resubmitted := errors.Is(err, client.ErrEarlierAttempt) || duplicate || op.Tries > 1 || op.Resent != 0
 			if nondeterministic && resubmitted {
 				// The rejection covers only one of several submissions, and the next leader may execute another
-				// (PROTOCOL T3). The outcome therefore stays unknown.
+				// (internals/transactions.md T3). The outcome therefore stays unknown.
 				l.record(*op)
 				return false
 			}

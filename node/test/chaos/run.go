@@ -497,7 +497,7 @@ func (t *testbed) checkTraces(c *checker.Chain) []*checker.Verdict {
 	traces, err := histories.ReadTraces(files)
 	var vs []*checker.Verdict
 	if err == nil {
-		vs, err = histories.CheckTraces(t.cl.Genesis, []*checker.History{{Initial: t.aged.blocks, Traces: traces}}, c)
+		vs, err = histories.CheckTraces(t.cl.Genesis, []*checker.Era{{Initial: t.aged.blocks, Traces: traces}}, c)
 	}
 	if err != nil {
 		v := checker.NewVerdict("traces", "I1 to I18")
@@ -534,7 +534,7 @@ func (t *testbed) addObservations(r *report.Run, end time.Duration) {
 		r.Restarts -= len(t.cl.Nodes) // each node also ran once before the blocks were generated
 	}
 	since := func(at time.Time) float64 { return max(0, at.Sub(t.load.StartedAt).Seconds()) }
-	for _, history := range t.watch.History() {
+	for _, history := range t.watch.Samples() {
 		spans := []report.Span{}
 		for i, s := range history {
 			to := end.Seconds()

@@ -237,9 +237,9 @@ func (n adminNode) RehearseUpgrade(_ context.Context, req adminapi.RehearsalRequ
 
 func (n adminNode) CancelUpgrade(context.Context) error { return nil }
 
-func (n adminNode) MemberChange(context.Context, adminapi.MemberRequest) error { return nil }
+func (n adminNode) ChangeMember(context.Context, adminapi.MemberRequest) error { return nil }
 
-func (n adminNode) LeaderTransfer(_ context.Context, to string) error {
+func (n adminNode) TransferLeadership(_ context.Context, to string) error {
 	if to == "node9" {
 		return &api.Error{
 			Status: http.StatusUnprocessableEntity, Code: api.CodeRejected,

@@ -50,9 +50,9 @@ type cluster struct {
 	fund      map[string]uint64
 	traffic   []*traffic
 	load      *traffic // the current client load
-	histories []*checker.History
-	history   *checker.History // history of the current cluster
-	machines  []*machine       // the processors' machines
+	histories []*checker.Era
+	history   *checker.Era // history of the current cluster
+	machines  []*machine   // the processors' machines
 	replicas  []*machine
 	retired   []*machine // processors that were replaced by other machines
 	intruder  intruder
@@ -107,7 +107,7 @@ func publicKey(k ed25519.PrivateKey) ed25519.PublicKey { return k.Public().(ed25
 func newCluster(o Options, fund map[string]uint64) (*cluster, error) {
 	c := &cluster{
 		plan: o.Plan, net: simulated.NewNetwork(rand.New(rand.NewPCG(o.Seed, 2))), log: o.Log, startedAt: time.Now(),
-		seed: o.Seed, breaks: o.Break, fund: fund, history: &checker.History{}, app: o.App,
+		seed: o.Seed, breaks: o.Break, fund: fund, history: &checker.Era{}, app: o.App,
 	}
 	c.slowBackfill.Store(o.Plan.SlowBackfill)
 	c.calendar.built = map[string]int{}
@@ -203,7 +203,7 @@ func (c *cluster) newMachine(id string, i int) *machine {
 	rng := rand.New(rand.NewPCG(c.seed, 100+uint64(i)))
 	m := &machine{
 		c: c, id: id, addr: netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), apps: []chain.App{c.version(0)},
-		random: rng.Uint64(), history: c.history, traces: map[*checker.History][]*bytes.Buffer{},
+		random: rng.Uint64(), history: c.history, traces: map[*checker.Era][]*bytes.Buffer{},
 		clock: simulated.NewClock(rng.Int64N(2*c.plan.Drift+1) - c.plan.Drift), disk: simulated.NewDisk(rng),
 		workers: randomWorkers(rand.New(rand.NewPCG(c.seed, 1<<32+uint64(i)))),
 	}

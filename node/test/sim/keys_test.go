@@ -448,7 +448,7 @@ func TestOldNodeKeyIsRefused(t *testing.T) {
 				p.await("another node leads", p.settled())
 			}
 			key, cfg := newKey(2, 3, i), m.config
-			err := p.leader().node().Admin.MemberChange(p.t.Context(), adminapi.MemberRequest{
+			err := p.leader().node().Admin.ChangeMember(p.t.Context(), adminapi.MemberRequest{
 				Op: adminapi.MemberAdd, ID: m.id, Key: block.KeyOf(key).String(), Force: true,
 				Addr: cfg.Peers[i].Addr,
 			})

@@ -33,9 +33,9 @@ type machine struct {
 	workers parallel.Workers
 	open    func(*process) (server, error)
 	config  *processor.Config // nil for a replica
-	history *checker.History  // history of the cluster that the next process will belong to
+	history *checker.Era      // history of the cluster that the next process will belong to
 	// startedIn is the history of the cluster that the latest process belongs to.
-	startedIn atomic.Pointer[checker.History]
+	startedIn atomic.Pointer[checker.Era]
 	// otherHistory is set while the machine's data directory contains blocks that the cluster lacks.
 	otherHistory atomic.Bool
 	// replayTime is the least time that [slowApp] takes for a block that is final elsewhere, in nanoseconds.
@@ -53,7 +53,7 @@ type machine struct {
 	clock    *simulated.Clock
 	run      *process // nil while no node runs
 	random   uint64   // seed for the node's random source
-	traces   map[*checker.History][]*bytes.Buffer
+	traces   map[*checker.Era][]*bytes.Buffer
 	starts   int
 	restored bool // the data directory is a stale copy, which the node must detect
 	restores []trace.Event

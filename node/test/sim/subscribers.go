@@ -36,12 +36,12 @@ type subscriber struct {
 // rejectedPosition is a position for which a subscriber received a ChainReplacedError.
 type rejectedPosition struct {
 	position api.StreamPosition
-	by       *checker.History // history of the responding processor's cluster; nil for a replica
+	by       *checker.Era // history of the responding processor's cluster; nil for a replica
 }
 
 // byAbandonedFork reports whether the position was rejected by the losing side of a split brain, at a height where that
 // side may differ from the surviving chain. Until the two clusters meet, each rightly rejects the other's blocks.
-func (r rejectedPosition) byAbandonedFork(surviving *checker.History) bool {
+func (r rejectedPosition) byAbandonedFork(surviving *checker.Era) bool {
 	return r.by != nil && r.by != surviving && surviving.Formation != nil &&
 		r.position.Height >= surviving.Formation.LostFrom
 }
@@ -50,14 +50,14 @@ func (r rejectedPosition) byAbandonedFork(surviving *checker.History) bool {
 type streamTransport struct {
 	next       http.RoundTripper
 	processors []*machine
-	rejectedBy atomic.Pointer[checker.History] // nil for a replica
+	rejectedBy atomic.Pointer[checker.Era] // nil for a replica
 }
 
 // RoundTrip implements [http.RoundTripper].
 func (t *streamTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := t.next.RoundTrip(r)
 	if err == nil && r.Method == http.MethodGet && resp.StatusCode == http.StatusGone {
-		var by *checker.History
+		var by *checker.Era
 		for _, m := range t.processors {
 			if m.apiAddr() == r.URL.Host {
 				by = m.startedIn.Load()

@@ -13,7 +13,7 @@ import (
 // cannot continue once an acknowledged payment has been lost.
 type traffic struct {
 	*load.Load
-	history *checker.History // history of the cluster that it used; nil until started
+	history *checker.Era // history of the cluster that it used; nil until started
 	cancel  context.CancelFunc
 }
 

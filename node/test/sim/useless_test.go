@@ -135,7 +135,7 @@ func TestCheckStopRightAfterElection(t *testing.T) {
 	mustHaveNoProblems(t, func(p *testCluster, a, b, c *machine) {
 		defer lastingDiskFault(simulated.DiskFault{Slow: 200 * ms})(p.cluster, c, nil)()
 		for _, to := range []*machine{b, a, b, a} {
-			if err := p.leader().node().Admin.LeaderTransfer(p.t.Context(), to.id); err != nil {
+			if err := p.leader().node().Admin.TransferLeadership(p.t.Context(), to.id); err != nil {
 				t.Fatal(err)
 			}
 			p.await("the takeover is complete", func() bool { return to.node().Cluster().Leader == to.id })

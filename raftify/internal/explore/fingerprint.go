@@ -87,7 +87,7 @@ type identity struct {
 	disk            *core.HardState
 	writes          []write
 	out             [maxNodes][]uint32
-	hist            history
+	hist            disclosures
 	spent           actionCounts
 	leads           core.Term
 	node, violation int

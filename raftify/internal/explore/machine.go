@@ -240,7 +240,7 @@ func (m *machine) act(l *nodeState, act action) bool {
 		if act.kind == actWipe {
 			l.gen++
 			l.app.disk = core.HardState{ID: l.id(), Inc: incOf(l.node, l.gen), Vote: core.Vote{Kind: core.VoteNone}}
-			l.hist = history{won: l.hist.won, installed: l.hist.installed}
+			l.hist = disclosures{won: l.hist.won, installed: l.hist.installed}
 			l.app.cfg = core.Configuration{}
 			l.spent.wipes++
 			if m.cfg.Timed == nil {

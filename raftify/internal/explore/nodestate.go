@@ -27,9 +27,9 @@ type ackedCfg struct {
 	key  core.ConfigVersion
 }
 
-// history records everything that a node has revealed to other nodes since its disk was created; won and installed are
-// kept even if the disk is replaced. It only ever grows, so a violated property stays violated.
-type history struct {
+// disclosures records everything that a node has revealed to other nodes since its disk was created; won and installed
+// are kept even if the disk is replaced. It only ever grows, so a violated property stays violated.
+type disclosures struct {
 	term      core.Term            // the highest term that it has sent
 	votes     []sentVote           // by term
 	acked     []ackedCfg           // by term
@@ -68,7 +68,7 @@ type nodeState struct {
 	// ackedBy holds the latest configuration that each node has acknowledged to this leader.
 	ackedBy [maxNodes]core.ConfigVersion
 	out     [maxNodes][]uint32
-	hist    history
+	hist    disclosures
 	spent   actionCounts
 
 	// The remaining fields are derived or cached, and are not part of the state.

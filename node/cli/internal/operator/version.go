@@ -35,7 +35,7 @@ func checkRollingUpgrade(cfg *config.Config) error {
 
 // checkCompatible returns an error if this binary cannot take over the node's data directory, or lacks the application
 // version that its chain runs. An observer may lack that version: it is a node without a vote whose binary contains
-// only versions that the chain has not reached yet (PROTOCOL U4).
+// only versions that the chain has not reached yet (internals/execution.md U4).
 func (b *Binary) checkCompatible(ctx context.Context, files *config.Node) error {
 	ex, err := statemachine.New(files.Genesis, b.Apps...)
 	if err != nil {

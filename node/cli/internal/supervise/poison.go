@@ -18,7 +18,7 @@ type workHash = [32]byte
 // up to 256 fetches concurrently.
 const maxRunning = 512
 
-// The supervisor blames a whole group of work once either of these limits is reached (PROTOCOL A8).
+// The supervisor blames a whole group of work once either of these limits is reached (internals/execution.md A8).
 const (
 	// maxGroupPoison is the number of units of work that have been blamed individually. A single faulty order must not
 	// block the other orders of its group.

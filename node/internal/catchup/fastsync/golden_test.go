@@ -13,7 +13,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the recorded messages in testdata")
 
 // TestGoldenMessages verifies that the fast sync responses and their URL paths are unchanged from the previous release
-// (PROTOCOL U11).
+// (internals/execution.md U11).
 func TestGoldenMessages(t *testing.T) {
 	tip := someHeader(9)
 	header := tip.Header

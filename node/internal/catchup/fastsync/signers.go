@@ -32,7 +32,7 @@ func (s *Server) serveKeys(_ *http.Request, _ http.Header, buf []byte) (reply, e
 }
 
 // signers returns the most up-to-date list of processor keys, merging the local list with the rotations learned from
-// peers (PROTOCOL K3).
+// peers (internals/keys.md K3).
 func (c *Client) signers(genesis block.Hash) block.Signers {
 	c.keysMu.Lock()
 	defer c.keysMu.Unlock()

@@ -167,7 +167,7 @@ func (c *Client) collectCandidates(
 	}
 	lists, err := c.fetchStateLists(ctx, at)
 	// A retired key may have leaked, so ignore states signed with it unless the caller asked for a specific height
-	// (PROTOCOL K3).
+	// (internals/keys.md K3).
 	oldest := block.Height(0)
 	if at == 0 {
 		oldest = c.signers(c.cfg.Genesis).Latest().From

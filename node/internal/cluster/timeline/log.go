@@ -24,7 +24,7 @@ import (
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
-// These are the values of adminapi.HistoryEntry.Kind.
+// These are the values of adminapi.TimelineEntry.Kind.
 const (
 	kindLeader   = "leader"
 	kindTransfer = "transfer"
@@ -60,7 +60,7 @@ type Log struct {
 	dirty chan struct{}
 
 	mu      sync.Mutex
-	entries []adminapi.HistoryEntry
+	entries []adminapi.TimelineEntry
 }
 
 // Open reads the timeline of node id from dir, skipping corrupt lines. If dir is empty, the timeline is kept in memory
@@ -76,7 +76,7 @@ func Open(disk blockstore.FS, dir, id string) (*Log, error) {
 		return j, err
 	}
 	for line := range bytes.Lines(raw) {
-		var e adminapi.HistoryEntry
+		var e adminapi.TimelineEntry
 		if json.Unmarshal(line, &e) == nil {
 			j.entries = append(j.entries, e)
 		}
@@ -85,10 +85,10 @@ func Open(disk blockstore.FS, dir, id string) (*Log, error) {
 }
 
 // Entries returns all entries in the order in which they were added.
-func (j *Log) Entries() []adminapi.HistoryEntry {
+func (j *Log) Entries() []adminapi.TimelineEntry {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return append([]adminapi.HistoryEntry{}, j.entries...)
+	return append([]adminapi.TimelineEntry{}, j.entries...)
 }
 
 // LeadersBefore returns the leaders recorded before ms, a Unix timestamp in milliseconds, oldest first.
@@ -103,7 +103,7 @@ func (j *Log) LeadersBefore(ms int64) (leaders []api.LeaderSpan) {
 
 // add appends an entry, unless an entry with the same non-empty key already exists, and reports whether it did. It
 // does not wait for the entry to be written to disk.
-func (j *Log) add(e adminapi.HistoryEntry) bool {
+func (j *Log) add(e adminapi.TimelineEntry) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	oldest, count := 0, 0
@@ -178,10 +178,10 @@ func (j *Log) write() error {
 // Merge combines the entries of several nodes into one timeline, oldest first. An event that several nodes have
 // recorded becomes a single entry with the earliest timestamp. If the member that the event is about recorded it too,
 // that member's text is used.
-func Merge(records ...[]adminapi.HistoryEntry) []adminapi.HistoryEntry {
+func Merge(records ...[]adminapi.TimelineEntry) []adminapi.TimelineEntry {
 	all := slices.Concat(records...)
-	slices.SortStableFunc(all, func(a, b adminapi.HistoryEntry) int { return cmp.Compare(a.Time, b.Time) })
-	out := []adminapi.HistoryEntry{}
+	slices.SortStableFunc(all, func(a, b adminapi.TimelineEntry) int { return cmp.Compare(a.Time, b.Time) })
+	out := []adminapi.TimelineEntry{}
 	index := map[string]int{}
 	for _, e := range all {
 		key := cmp.Or(e.Key, e.Kind+" "+e.Member)

@@ -18,12 +18,12 @@ func TestLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	recovery := adminapi.HistoryEntry{Kind: kindRecovery, Key: "r"}
+	recovery := adminapi.TimelineEntry{Kind: kindRecovery, Key: "r"}
 	if !j.add(recovery) || j.add(recovery) {
 		t.Error("an entry with a key must be added once")
 	}
 	for i := range 2 * maxEntriesPerKind {
-		j.add(adminapi.HistoryEntry{Kind: kindLeader, Key: fmt.Sprint(i)})
+		j.add(adminapi.TimelineEntry{Kind: kindLeader, Key: fmt.Sprint(i)})
 	}
 	if err := j.write(); err != nil {
 		t.Fatal(err)
@@ -43,19 +43,19 @@ func TestLog(t *testing.T) {
 }
 
 func TestMerge(t *testing.T) {
-	entry := func(ms int64, kind, member, key, text string, by ...string) adminapi.HistoryEntry {
-		return adminapi.HistoryEntry{Time: ms, Kind: kind, Member: member, Key: key, Text: text, SeenBy: by}
+	entry := func(ms int64, kind, member, key, text string, by ...string) adminapi.TimelineEntry {
+		return adminapi.TimelineEntry{Time: ms, Kind: kind, Member: member, Key: key, Text: text, SeenBy: by}
 	}
-	got := Merge([]adminapi.HistoryEntry{
+	got := Merge([]adminapi.TimelineEntry{
 		entry(100, kindSilent, "c", "", "first", "a"),
 		entry(300, kindLeader, "b", "2", "no reason", "a"),
 		entry(2000, kindSilent, "c", "", "second", "a"),
-	}, []adminapi.HistoryEntry{
+	}, []adminapi.TimelineEntry{
 		entry(150, kindSilent, "c", "", "first", "b"),
 		entry(310, kindLeader, "b", "2", "reason", "b"),
 		entry(60_000, kindSilent, "c", "", "third", "b"),
 	})
-	want := []adminapi.HistoryEntry{
+	want := []adminapi.TimelineEntry{
 		entry(100, kindSilent, "c", "", "first", "a", "b"),
 		entry(300, kindLeader, "b", "2", "reason", "a", "b"),
 		entry(2000, kindSilent, "c", "", "second", "a"),

@@ -70,7 +70,7 @@ func NewRecorder(cfg Config) *Recorder {
 
 // record adds an entry to the timeline, and logs it unless it is a duplicate. If e.Time is zero, the current time is
 // used.
-func (r *Recorder) record(level zerolog.Level, e adminapi.HistoryEntry, format string, args ...any) {
+func (r *Recorder) record(level zerolog.Level, e adminapi.TimelineEntry, format string, args ...any) {
 	if e.Time == 0 {
 		e.Time = time.Now().UnixMilli()
 	}
@@ -103,7 +103,7 @@ func (r *Recorder) RecordStart(version string) {
 	if r.cfg.Timeline.lastKind(r.cfg.ID, kindStart, kindStop) == kindStart {
 		level, after = zerolog.WarnLevel, "; its previous run did not shut down gracefully"
 	}
-	r.record(level, adminapi.HistoryEntry{Kind: kindStart, Member: r.cfg.ID}, "%s starts with version %s%s",
+	r.record(level, adminapi.TimelineEntry{Kind: kindStart, Member: r.cfg.ID}, "%s starts with version %s%s",
 		r.formatMember(core.NodeID(r.cfg.ID)), version, after)
 }
 
@@ -112,14 +112,14 @@ func (r *Recorder) RecordStart(version string) {
 func (r *Recorder) RecordCrash(d health.Crash) {
 	at := d.Time.UnixMilli()
 	key := fmt.Sprint(kindCrash, " ", r.cfg.ID, " ", at)
-	e := adminapi.HistoryEntry{Time: at, Kind: kindCrash, Member: r.cfg.ID, Key: key}
+	e := adminapi.TimelineEntry{Time: at, Kind: kindCrash, Member: r.cfg.ID, Key: key}
 	r.record(zerolog.DebugLevel, e, "the process of %s exits unexpectedly: %s", r.formatMember(core.NodeID(r.cfg.ID)),
 		d.Cause)
 }
 
 // RecordStop records that this node is stopping. err is the cause, or nil for a graceful shutdown.
 func (r *Recorder) RecordStop(err error) {
-	e, name := adminapi.HistoryEntry{Kind: kindStop, Member: r.cfg.ID}, r.formatMember(core.NodeID(r.cfg.ID))
+	e, name := adminapi.TimelineEntry{Kind: kindStop, Member: r.cfg.ID}, r.formatMember(core.NodeID(r.cfg.ID))
 	if err == nil {
 		r.record(zerolog.InfoLevel, e, "%s stops on request", name)
 	} else {
@@ -130,14 +130,14 @@ func (r *Recorder) RecordStop(err error) {
 // RecordRecovery records the recovery that formed this cluster. Repeated calls for the same cluster are ignored.
 func (r *Recorder) RecordRecovery(at time.Time, report string) {
 	r.record(zerolog.DebugLevel,
-		adminapi.HistoryEntry{Time: at.UnixMilli(), Kind: kindRecovery, Key: r.dedupKey(kindRecovery)},
+		adminapi.TimelineEntry{Time: at.UnixMilli(), Kind: kindRecovery, Key: r.dedupKey(kindRecovery)},
 		"Recovery: %s", strings.Join(strings.Fields(report), " "))
 }
 
 // RecordUpgrade records that the chain has switched to a new version of the application.
 func (r *Recorder) RecordUpgrade(e *api.UpgradeEvent, blockTimeMs int64) {
 	r.record(zerolog.DebugLevel,
-		adminapi.HistoryEntry{Time: blockTimeMs, Kind: kindVersion, Key: "version " + e.Version},
+		adminapi.TimelineEntry{Time: blockTimeMs, Kind: kindVersion, Key: "version " + e.Version},
 		"the chain runs version %s of the application at block %d", e.Version, e.Height)
 }
 
@@ -152,7 +152,7 @@ func (r *Recorder) RecordKeyRotation(b *block.Block, signers block.Signers) {
 	if slices.Contains(signers.Root.PublicKeys, rotation.Signatures[0].PublicKey) {
 		by = "the root key"
 	}
-	e := adminapi.HistoryEntry{Time: b.Header.TimeMs, Kind: kindKey, Key: "key " + rotation.PublicKey.String()}
+	e := adminapi.TimelineEntry{Time: b.Header.TimeMs, Kind: kindKey, Key: "key " + rotation.PublicKey.String()}
 	r.record(zerolog.DebugLevel, e, "the processor key %s signs from block %d on, granted by %s", rotation.PublicKey,
 		rotation.From, by)
 }
@@ -173,7 +173,7 @@ func (r *Recorder) RecordConfiguration(cfg core.Configuration) {
 		for _, m := range cfg.Members {
 			names = append(names, health.FormatMember(string(m.ID), m.Addr))
 		}
-		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindMember, Key: r.dedupKey("founded")},
+		r.record(zerolog.InfoLevel, adminapi.TimelineEntry{Kind: kindMember, Key: r.dedupKey("founded")},
 			"the cluster is formed by %s", strings.Join(names, ", "))
 		return
 	}
@@ -187,12 +187,12 @@ func (r *Recorder) RecordConfiguration(cfg core.Configuration) {
 			m, _ = old.Member(core.NodeID(e.ID))
 		}
 		r.record(zerolog.InfoLevel,
-			adminapi.HistoryEntry{Kind: kindMember, Member: e.ID, Key: r.dedupKey(ver, e.ID, e.Change)},
+			adminapi.TimelineEntry{Kind: kindMember, Member: e.ID, Key: r.dedupKey(ver, e.ID, e.Change)},
 			"%s %s; voters: %d", health.FormatMember(e.ID, m.Addr), texts[e.Change], len(cfg.Voters()))
 	}
 	for _, m := range old.Members {
 		if was, is := nodeKey(old, m.ID), nodeKey(cfg, m.ID); was != "" && is != "" && was != is {
-			e := adminapi.HistoryEntry{Kind: kindKey, Member: string(m.ID), Key: r.dedupKey(ver, m.ID, kindKey)}
+			e := adminapi.TimelineEntry{Kind: kindKey, Member: string(m.ID), Key: r.dedupKey(ver, m.ID, kindKey)}
 			r.record(zerolog.InfoLevel, e, "%s changes its node key to %s", m.ID, is)
 		}
 	}
@@ -201,7 +201,7 @@ func (r *Recorder) RecordConfiguration(cfg core.Configuration) {
 		if until > 0 {
 			text = "automatic membership changes are paused until " + health.FormatTime(until)
 		}
-		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindPause, Key: r.dedupKey(ver, kindPause, until)},
+		r.record(zerolog.InfoLevel, adminapi.TimelineEntry{Kind: kindPause, Key: r.dedupKey(ver, kindPause, until)},
 			"%s", text)
 	}
 }
@@ -229,7 +229,7 @@ func (r *Recorder) OnElectionEvent(e core.Event) {
 		if reason != "" {
 			reason = ", because " + reason
 		}
-		r.record(zerolog.InfoLevel, adminapi.HistoryEntry{Kind: kindTransfer, Member: r.cfg.ID},
+		r.record(zerolog.InfoLevel, adminapi.TimelineEntry{Kind: kindTransfer, Member: r.cfg.ID},
 			"%s transfers the leadership to %s%s", r.formatMember(self), r.formatMember(e.Peer), reason)
 	case e.Kind == core.EventTransfer && e.Peer != "":
 		r.cause = fmt.Sprintf("%s transferred the leadership", e.Peer)
@@ -237,7 +237,7 @@ func (r *Recorder) OnElectionEvent(e core.Event) {
 		r.leader = self
 		r.cause = fmt.Sprintf("%s had stepped down: %s", self, e.Detail)
 		if !strings.HasPrefix(e.Detail, "higher term") { // otherwise the next leader records the reason
-			r.record(zerolog.WarnLevel, adminapi.HistoryEntry{Kind: kindStepDown, Member: r.cfg.ID},
+			r.record(zerolog.WarnLevel, adminapi.TimelineEntry{Kind: kindStepDown, Member: r.cfg.ID},
 				"%s steps down: %s%s", r.formatMember(self), e.Detail, r.describeSuspects(e.Detail))
 		}
 	case e.Kind == core.EventRole && e.Role == core.RolePreCandidate && r.cause == "" && r.leader != "":
@@ -309,10 +309,10 @@ func (r *Recorder) pollMembers() {
 		switch {
 		case !joined || m.Self || m.Alive == r.alive[m.ID]:
 		case !m.Alive && m.Heard:
-			e := adminapi.HistoryEntry{Time: time.Now().Add(-m.LastHeard).UnixMilli(), Kind: kindSilent, Member: id}
+			e := adminapi.TimelineEntry{Time: time.Now().Add(-m.LastHeard).UnixMilli(), Kind: kindSilent, Member: id}
 			r.record(zerolog.WarnLevel, e, "%s stops responding: %v", name, health.Assess(new(r.cfg.Peers.Cluster())))
 		case m.Alive && r.cfg.Timeline.lastKind(id, kindSilent, kindReturned) == kindSilent:
-			e := adminapi.HistoryEntry{Kind: kindReturned, Member: id}
+			e := adminapi.TimelineEntry{Kind: kindReturned, Member: id}
 			r.record(zerolog.InfoLevel, e, "%s responds again", name)
 		}
 	}
@@ -337,7 +337,7 @@ func (r *Recorder) pollLeaders() {
 		if s.Reason != "" {
 			text += ": " + s.Reason
 		}
-		e := adminapi.HistoryEntry{
+		e := adminapi.TimelineEntry{
 			Time: s.From, Kind: kindLeader, Member: s.Leader, Term: s.Term, Reason: s.Reason,
 			Key: r.dedupKey("leads", s.Term),
 		}

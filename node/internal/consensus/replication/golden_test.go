@@ -8,7 +8,7 @@ import (
 	"github.com/baton-ha/baton/raftify/raftifytest/golden"
 )
 
-// The encoding of the chain protocol's messages must match the previous release (PROTOCOL U11).
+// The encoding of the chain protocol's messages must match the previous release (internals/execution.md U11).
 func TestGoldenMessages(t *testing.T) {
 	var all []golden.Entry
 	types := map[MessageType]bool{}

@@ -41,7 +41,7 @@
 //
 // A block that leaves a ready transaction behind counts as a backlog, and the next block uses the fair order. Anyone
 // can create accounts for free, so capacity is shared between clients rather than accounts: the client that will have
-// caused the least work goes next (PROTOCOL S2).
+// caused the least work goes next (internals/execution.md S2).
 //
 // A transaction that was deferred (see [statemachine.Tx.WasDeferred]) or parked (see [Pool.Park]) stalls its account.
 // The account's later transactions only get the room that other accounts leave, and do not count as a backlog. Clients

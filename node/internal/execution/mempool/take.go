@@ -131,10 +131,10 @@ func (p *Pool) isBehindStalled(e *entry) bool {
 // maxTurns limits the number of transactions that giveTurn moves, because each move takes linear time.
 const maxTurns = 16
 
-// giveTurn reorders the taken transactions so that clients take turns to schedule messages (PROTOCOL W6). Each client
-// with a deferred transaction moves one transaction to the front, starting with the client whose last turn is the
-// oldest. The fair queue alone would always prefer a client that only schedules messages to a client that also sends
-// other transactions.
+// giveTurn reorders the taken transactions so that clients take turns to schedule messages (internals/execution.md W6).
+// Each client with a deferred transaction moves one transaction to the front, starting with the client whose last turn
+// is the oldest. The fair queue alone would always prefer a client that only schedules messages to a client that also
+// sends other transactions.
 func giveTurn(entries []*entry) {
 	var turns []*entry
 	waiting := map[*client]bool{}

@@ -4,7 +4,7 @@
 //
 // A lookup distinguishes three outcomes when it finds nothing: the item definitely does not exist, a member that is not
 // responding may have it ([ErrHistoryUnavailable]), or no member has it any more ([blockstore.ErrPruned],
-// [ErrReceiptGone]). Clients decide from this whether they may sign a payment again (PROTOCOL T4).
+// [ErrReceiptGone]). Clients decide from this whether they may sign a payment again (internals/transactions.md T4).
 package lookup
 
 import (

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrReceiptGone is returned when no member has a receipt for the transaction, but it may be in a block that no member
-// can serve anymore. The transaction may therefore have been executed (PROTOCOL T4).
+// can serve anymore. The transaction may therefore have been executed (internals/transactions.md T4).
 var ErrReceiptGone = errors.New("receipts for the oldest blocks are no longer available on any member")
 
 var errNotJoined = errors.New("this node has not yet compared its chain with the leader's")
@@ -33,7 +33,7 @@ func (h *Finder) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool,
 // is a final height at which the nonce was still unused, or 0 if none is known.
 //
 // A result of false makes the client sign its payment again, so it requires proof: either a different final transaction
-// with the same nonce, or a search of every block above unusedAt (PROTOCOL T4).
+// with the same nonce, or a search of every block above unusedAt (internals/transactions.md T4).
 func (h *Finder) ReceiptOfUsedNonce(
 	ctx context.Context, tx block.Hash, nonce statemachine.AccountNonce, unusedAt block.Height,
 ) (api.Receipt, bool, error) {

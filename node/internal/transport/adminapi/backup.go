@@ -48,7 +48,7 @@ type BackupStatus struct {
 	// Lineage is set if a recovery has formed the cluster, once the node has learned of it.
 	Lineage *Lineage `json:"lineage,omitempty"`
 	// Joined is true once the node has followed a leader of that cluster. Before then, the node may hold imported
-	// blocks that are not part of the cluster's chain (PROTOCOL F5).
+	// blocks that are not part of the cluster's chain (internals/recovery.md F5).
 	Joined bool `json:"joined"`
 	// Ready is true if the node is fit to save a scheduled snapshot: it is in contact with a leader, is caught up, is
 	// not recovering, and its clock is close to the cluster's time.
@@ -66,7 +66,7 @@ type BackupStatus struct {
 	Record    BackupRecord `json:"record"`
 }
 
-// Lineage records where a recovered cluster's chain leaves the chain of an earlier cluster (PROTOCOL F10).
+// Lineage records where a recovered cluster's chain leaves the chain of an earlier cluster (internals/recovery.md F10).
 type Lineage struct {
 	// Parent is the term in which the earlier cluster was formed. Both clusters have the same blocks up to Kept.
 	Parent uint64       `json:"parent"`

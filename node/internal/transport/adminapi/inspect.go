@@ -13,7 +13,7 @@ type Topic string
 // Inspection topics. The comments give the type of each member's response.
 const (
 	TopicCluster     Topic = "cluster"     // a [api.Cluster]; only members that have just responded count as alive
-	TopicHistory     Topic = "history"     // a list of [HistoryEntry]
+	TopicTimeline    Topic = "history"     // a list of [TimelineEntry]
 	TopicDiagnostics Topic = "diagnostics" // a [Diagnostics]
 	TopicSettings    Topic = "settings"    // [Settings]
 	TopicReplicas    Topic = "replicas"    // a [ReplicaList]
@@ -27,8 +27,8 @@ type Inspection struct {
 	Error  string          `json:"error,omitempty"`
 }
 
-// HistoryEntry is one event in a cluster's operational history, such as an election or a restart.
-type HistoryEntry struct {
+// TimelineEntry is one event in a cluster's operational history, such as an election or a restart.
+type TimelineEntry struct {
 	// Time is when the event occurred, in Unix milliseconds, according to the node that recorded it.
 	Time int64 `json:"time"`
 	// Kind is leader, transfer, step_down, member, silent, returned, start, stop, crash, version, key, pause or

@@ -9,8 +9,9 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the recorded messages in testdata")
 
-// TestGoldenFrames verifies that the frames between members are unchanged from the previous release (PROTOCOL U11). The
-// list is complete, and no class can be added, because a frame of an unknown class closes the connection.
+// TestGoldenFrames verifies that the frames between members are unchanged from the previous release
+// (internals/execution.md U11). The list is complete, and no class can be added, because a frame of an unknown class
+// closes the connection.
 func TestGoldenFrames(t *testing.T) {
 	entry := func(name string, f frame) golden.Entry { return golden.Entry{Name: name, Bytes: frameBytes(f)} }
 	golden.Check(t, "testdata/frames.golden", *update, []golden.Entry{

@@ -43,8 +43,8 @@ type TxSubmitter interface {
 }
 
 // confirmer confirms a proposed upgrade with the key of a listener or an approver, if upgrade.to names the version and
-// the binary contains it (PROTOCOL U16). Unlike the bridge roles, it also works while the node is not ready, because a
-// node with only the new version does not become ready until the chain has switched (U4).
+// the binary contains it (internals/execution.md U16). Unlike the bridge roles, it also works while the node is not
+// ready, because a node with only the new version does not become ready until the chain has switched (U4).
 type confirmer struct {
 	node      UpgradeNode
 	submitter TxSubmitter

@@ -31,7 +31,8 @@ type Chain interface {
 	// State returns the state after the node's latest final block.
 	State() *statemachine.State
 	// IsObserver reports whether the node only observes the chain at state st, because its binary contains only later
-	// versions. An observer's state advances only with snapshots, so it may be arbitrarily stale (PROTOCOL U4).
+	// versions. An observer's state advances only with snapshots, so it may be arbitrarily stale
+	// (internals/execution.md U4).
 	IsObserver(st *statemachine.State) bool
 	// CheckExecuted returns nil if the node computed its state at height h by executing the blocks itself, starting
 	// from genesis or from a block that its operator trusts.

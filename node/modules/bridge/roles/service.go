@@ -70,7 +70,8 @@ func Attach(n Node, cfg ServiceConfig) error {
 	var submitter TxSubmitter = n
 	if replica, ok := n.(interface{ Upstream() *client.Client }); ok {
 		s.payments = upstreamPayments{replica.Upstream()}
-		submitter = replica.Upstream() // a replica that only observes accepts no transactions (PROTOCOL U12)
+		// A replica that only observes accepts no transactions (internals/execution.md U12).
+		submitter = replica.Upstream()
 	}
 	for _, key := range []*ethkey.PrivateKey{cfg.Listener, cfg.Approver} {
 		if key != nil {

@@ -106,6 +106,23 @@ func TestNamedPagesExist(t *testing.T) {
 	}
 }
 
+// A comment that cites a rule, such as "internals/keys.md K5" or "PROTOCOL R12", must name the page that states it.
+func TestCitedRulesExist(t *testing.T) {
+	citation := regexp.MustCompile(`(PROTOCOL|internals/\w+\.md)(?:\s|//)+([A-Z]\d+)`)
+	protocols := read(t, "raftify/PROTOCOL.md") + read(t, "node/modules/bridge/PROTOCOL.md")
+	for _, file := range files(t, ".go") {
+		for _, m := range citation.FindAllStringSubmatch(read(t, file), -1) {
+			text := protocols
+			if m[1] != "PROTOCOL" {
+				text = read(t, "node/docs/"+m[1])
+			}
+			if !strings.Contains(text, "**"+m[2]+" ") {
+				t.Errorf("%s: %s does not state the rule %s", file, m[1], m[2])
+			}
+		}
+	}
+}
+
 // findPage returns the path of the page that a source file calls name, or "" if there is none. The name is relative to
 // the file's directory or one of its parents, or to a directory whose guides the Debian package installs.
 func findPage(file, name string) string {

@@ -64,7 +64,7 @@ var traceInvariants = []struct {
 // CheckTraces runs the simulator's invariant checker over the traces of every cluster that has run the chain. All
 // invariants must hold within each cluster. Across recoveries, every committed or signed block must be in chain c,
 // unless it was reported as possibly lost. c may be nil if the chain is unknown. apps are as in [checker.CheckChains].
-func CheckTraces(g *chain.Genesis, all []*checker.History, c *checker.Chain, apps ...chain.App,
+func CheckTraces(g *chain.Genesis, all []*checker.Era, c *checker.Chain, apps ...chain.App,
 ) ([]*checker.Verdict, error) {
 	genesis, err := checker.GenesisBlock(g, apps...)
 	if err != nil {

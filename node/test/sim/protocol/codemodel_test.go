@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// This file contains an abstract model of which nodes are voters while the chain upgrades to a new version (PROTOCOL
-// U9). It explores every order of elections, membership changes and crashes, and checks that the chain can make
-// progress from every reachable state, even if the nodes that are down stay down.
+// This file contains an abstract model of which nodes are voters while the chain upgrades to a new version
+// (internals/execution.md U9). It explores every order of elections, membership changes and crashes, and checks that
+// the chain can make progress from every reachable state, even if the nodes that are down stay down.
 //
 // The safety of committed blocks does not depend on which nodes become voters (R14), so the model ignores it, and
 // changes the configuration in a single step.

@@ -23,7 +23,7 @@
 //   - Executor: a small ledger in which each transaction is valid exactly once.
 //   - Versions: in some runs the chain upgrades to a second version of the ledger, and nodes restart with binaries
 //     that contain either version or both. A node with only the new version observes until the upgrade, and voting
-//     rights depend on which code a node has (PROTOCOL U1 to U9).
+//     rights depend on which code a node has (internals/execution.md U1 to U9).
 //   - Snapshots: in some runs nodes prune old blocks. A node that lacks blocks installs a snapshot of another node's
 //     latest certified block, and sometimes crashes during the installation.
 //

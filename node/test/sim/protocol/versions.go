@@ -8,7 +8,7 @@ import (
 )
 
 // In some runs the chain upgrades to a second version of the ledger's code, and nodes restart with binaries that
-// contain either version or both (PROTOCOL U1 to U9).
+// contain either version or both (internals/execution.md U1 to U9).
 
 // program is a bit set of the ledger versions that a node's binary contains.
 type program uint8

@@ -151,7 +151,7 @@ func TestScreen(t *testing.T) {
 		!strings.Contains(text, "\x1b[31mfour\x1b[0m\n") {
 		t.Errorf("terminal: %q", text)
 	}
-	if got := s.history(); len(got) != 2 || got[1].Text != "four" {
+	if got := s.pastEvents(); len(got) != 2 || got[1].Text != "four" {
 		t.Errorf("events are %+v", got)
 	}
 	if formatCount(1) != "1" || formatCount(1234567) != "1,234,567" || formatCount(100) != "100" {

@@ -119,7 +119,7 @@ func Run(ctx context.Context, opts Options, screen *Screen) (*Report, error) {
 	}
 	problems := len(r.report.Problems)
 	r.report.OK = problems == 0
-	r.report.Events = screen.history()
+	r.report.Events = screen.pastEvents()
 	err = errors.Join(err, opts.removeDir(ctx, dir, r.report.OK, &r.report.Dir))
 	switch {
 	case ctx.Err() != nil:

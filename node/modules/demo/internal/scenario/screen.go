@@ -119,7 +119,7 @@ func (s *Screen) statusInterval() time.Duration {
 	return 2 * time.Second
 }
 
-func (s *Screen) history() []Event {
+func (s *Screen) pastEvents() []Event {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append([]Event{}, s.events...)

@@ -9,9 +9,9 @@ import (
 	"github.com/baton-ha/baton/node/localnet/load"
 )
 
-// History records what one cluster did to a chain. Each disaster recovery forms a new cluster, and so starts a new
-// History.
-type History struct {
+// Era records what one cluster did to a chain. Each disaster recovery forms a new cluster, and so starts a new
+// Era.
+type Era struct {
 	// Formation describes the recovery that formed the cluster. It is nil for the original cluster.
 	Formation *recovery.Formation
 	// Initial holds the blocks, from height 1, that were already final when the original cluster's traces started.
@@ -23,17 +23,17 @@ type History struct {
 }
 
 // RecordLoss records that `recover` has reported the cluster's blocks from the given height onward as possibly lost.
-func (h *History) RecordLoss(from block.Height) {
+func (h *Era) RecordLoss(from block.Height) {
 	if !h.mayLose(from) {
 		h.lostFrom = from
 	}
 }
 
-func (h *History) mayLose(at block.Height) bool { return h.lostFrom > 0 && at >= h.lostFrom }
+func (h *Era) mayLose(at block.Height) bool { return h.lostFrom > 0 && at >= h.lostFrom }
 
 // BindingOps returns a copy of ops, the operations of this cluster's clients, with only the outcomes that the chain
 // must still honor. An outcome that depends on a possibly lost block is changed to Unknown.
-func (h *History) BindingOps(ops []load.Op, c *Chain) []load.Op {
+func (h *Era) BindingOps(ops []load.Op, c *Chain) []load.Op {
 	ops = slices.Clone(ops)
 	for i := range ops {
 		op := &ops[i]
@@ -50,6 +50,6 @@ func (h *History) BindingOps(ops []load.Op, c *Chain) []load.Op {
 
 // Kept reports whether a block of this cluster is accounted for: it is either in chain c, or was reported as possibly
 // lost. c may be nil.
-func (h *History) Kept(c *Chain, at block.Height, hash block.Hash) bool {
+func (h *Era) Kept(c *Chain, at block.Height, hash block.Hash) bool {
 	return h.mayLose(at) || c != nil && int(at) < len(c.hashes) && c.hashes[at] == hash
 }

@@ -13,23 +13,23 @@ import (
 	"github.com/baton-ha/baton/node/internal/transport/adminapi"
 )
 
-// History merges the event timelines of all members that respond. If the local node does not respond, its journal is
+// Timeline merges the event timelines of all members that respond. If the local node does not respond, its journal is
 // read from disk. If since is not 0, events older than that are left out. missing lists each node whose events could
 // not be fetched, with the reason.
-func (n *Node) History(ctx context.Context, since time.Duration,
-) (entries []adminapi.HistoryEntry, missing []string, err error) {
+func (n *Node) Timeline(ctx context.Context, since time.Duration,
+) (entries []adminapi.TimelineEntry, missing []string, err error) {
 	cfg, err := n.Binary.Load(n.ConfigFile)
 	if err != nil {
 		return nil, nil, err
 	}
-	responses, err := Inspect[[]adminapi.HistoryEntry](ctx, n, adminapi.TopicHistory)
+	responses, err := Inspect[[]adminapi.TimelineEntry](ctx, n, adminapi.TopicTimeline)
 	missing = []string{}
 	if err != nil && cfg.IsReplica() {
 		return nil, nil, err
 	} else if err != nil {
 		missing = append(missing, "the other nodes: "+admin.OneLine(err))
 	}
-	var records [][]adminapi.HistoryEntry
+	var records [][]adminapi.TimelineEntry
 	local := false
 	for _, a := range responses {
 		if a.Value != nil {
@@ -46,7 +46,7 @@ func (n *Node) History(ctx context.Context, since time.Duration,
 		}
 		records = append(records, journal.Entries())
 	}
-	entries = slices.DeleteFunc(timeline.Merge(records...), func(e adminapi.HistoryEntry) bool {
+	entries = slices.DeleteFunc(timeline.Merge(records...), func(e adminapi.TimelineEntry) bool {
 		return since > 0 && time.Since(time.UnixMilli(e.Time)) > since
 	})
 	return entries, missing, nil
