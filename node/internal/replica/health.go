@@ -9,14 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/health/fitness"
-
 	"github.com/baton-ha/baton/blockstore"
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/health/fitness"
 	"github.com/baton-ha/baton/node/internal/server"
 )
 

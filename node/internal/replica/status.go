@@ -7,12 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/pkg/pubsub"
-
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/internal/execution"
 	"github.com/baton-ha/baton/node/internal/fullnode"
 	"github.com/baton-ha/baton/node/internal/health"
+	"github.com/baton-ha/baton/node/internal/pkg/pubsub"
 	"github.com/baton-ha/baton/node/internal/server"
 	"github.com/baton-ha/baton/raftify/core"
 	"github.com/baton-ha/baton/raftify/pkg/wait"

@@ -7,13 +7,12 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/baton-ha/baton/node/internal/fullnode"
-
 	"github.com/baton-ha/baton/blockstore/block"
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/chain/statemachine"
 	"github.com/baton-ha/baton/node/client"
 	"github.com/baton-ha/baton/node/internal/execution"
+	"github.com/baton-ha/baton/node/internal/fullnode"
 	"github.com/baton-ha/baton/node/internal/pkg/apierror"
 	"github.com/baton-ha/baton/node/internal/submit"
 )

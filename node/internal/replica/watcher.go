@@ -7,10 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-ha/baton/node/internal/fullnode"
-
 	"github.com/baton-ha/baton/node/api"
 	"github.com/baton-ha/baton/node/client"
+	"github.com/baton-ha/baton/node/internal/fullnode"
 	"github.com/baton-ha/baton/raftify/pkg/wait"
 )
 
