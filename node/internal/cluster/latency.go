@@ -57,8 +57,7 @@ const (
 
 // LatencyMonitor measures this node's network latency and execution time, and compares them with those reported by the
 // other voters (PROTOCOL R22). Every node evaluates itself regardless of its role, so a slow leader is still marked as
-// slow after it steps down, and the fastest voter is never marked as slow. It is safe
-// for concurrent use.
+// slow after it steps down, and the fastest voter is never marked as slow. It is safe for concurrent use.
 type LatencyMonitor struct {
 	cfg    LatencyConfig
 	result atomic.Pointer[latencyResult]

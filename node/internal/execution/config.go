@@ -24,7 +24,7 @@ import (
 )
 
 // Config contains the settings and dependencies of an Engine. [Restore] needs only the fields up to and including
-// Interrupt.
+// MachineClock.
 type Config struct {
 	settings.Sections
 	// ID is this node's name. It is recorded as the proposer of the blocks that this node builds.

@@ -126,7 +126,7 @@ func (e *Engine) buildUpgrade(
 	// would then stay unsigned forever, and no later block could become final, not even a rotation by the root keys
 	// (internals/keys.md K4).
 	if key == nil {
-		return keyRetry, true, nil // cluster.KeyRotation fetches the key in the background
+		return keyRetry, true, nil // membership.KeyRotation fetches the key in the background
 	}
 	if parent.OutgoingVersion() != "" {
 		delay, err = e.buildActivation(ctx, t, parent, key)

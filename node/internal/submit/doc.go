@@ -20,6 +20,7 @@
 // while this node is the leader. Nothing in this package is persisted, and an accepted transaction requires no further
 // messages.
 //
+//	submit.go     the entry point for clients; adds the events to the receipts
 //	tracker.go    the Tracker's state, leader changes and timeouts
 //	pending.go    a transaction's life from submission to response; the limits that cause a 429
 //	forward.go    sending, numbering and retrying messages to the leader

@@ -42,7 +42,7 @@ func (c *Client) Rotate(ctx context.Context, leader string, g block.Grant) error
 }
 
 // KeyService serves the requests that concern processor keys. from is the ID of the requesting member. It is
-// implemented by *cluster.KeyRotation.
+// implemented by *membership.KeyRotation.
 type KeyService interface {
 	StoreKey(from string, key ed25519.PrivateKey) error
 	ServeKey(from string, key block.Key) (ed25519.PrivateKey, error)
