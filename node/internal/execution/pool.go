@@ -41,8 +41,8 @@ func (e *Engine) Uptime() time.Duration { return time.Since(e.start) }
 // 0 means that this node is not the leader.
 func (e *Engine) Lead(term core.Term) { e.pool.resetForTerm(term) }
 
-// Add adds a forwarded transaction to the pool. now is the engine's Uptime. A new attempt replaces an earlier attempt
-// from the same node for the same transaction.
+// Add adds a forwarded transaction to the pool, from which [Engine.buildOn] takes it. now is the engine's Uptime. A new
+// attempt replaces an earlier attempt from the same node for the same transaction.
 //
 // The only error is [mempool.ErrFull]. Add may also refuse the transaction for another reason, or evict other
 // transactions, so call [Engine.RejectRemoved] afterwards to send those rejections.

@@ -97,7 +97,7 @@ func (m *Manager) awaitTakeover(ctx context.Context) *replication.View {
 	return m.cfg.View.Load()
 }
 
-// ChangeForPeer handles a [Manager.MemberChange] that another node has forwarded. It fails if this node is not the
+// ChangeForPeer handles a [Manager.ChangeMember] that another node has forwarded. It fails if this node is not the
 // leader, so that a request is forwarded at most once.
 func (m *Manager) ChangeForPeer(ctx context.Context, req adminapi.MemberRequest) error {
 	if !m.awaitTakeover(ctx).Leading {
@@ -383,8 +383,8 @@ func (m *Manager) forwardTransfer(ctx context.Context, v *replication.View, to s
 	return nil
 }
 
-// TransferForPeer handles a [Manager.LeaderTransfer] that another node has forwarded. It fails if this node is not the
-// leader.
+// TransferForPeer handles a [Manager.TransferLeadership] that another node has forwarded. It fails if this node is not
+// the leader.
 func (m *Manager) TransferForPeer(ctx context.Context, to string) error {
 	if !m.awaitTakeover(ctx).Leading {
 		return fmt.Errorf("%s is not the leader", m.cfg.ID)

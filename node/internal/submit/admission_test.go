@@ -36,7 +36,7 @@ func TestClientsCannotSendLeaderMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = "only the leader can send"
-	if err := b.Submit(t.Context(), b.parsed(tx.Raw()), api.WaitAccepted)[0].Err; !strings.Contains(fmt.Sprint(err), want) {
+	if err := b.track(t.Context(), b.parsed(tx.Raw()), api.WaitAccepted)[0].Err; !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("submitted: %v", err)
 	}
 	stamp := peerapi.ForwardStamp{Inc: core.Inc{2}, Term: 1, Number: 1}
@@ -66,7 +66,7 @@ func TestForeignSignerIsRefusedAtOnce(t *testing.T) {
 		tx := block.SignTx(b.keys[signer], fmt.Appendf(nil,
 			`{"chain_id":"test","public_key":"%s","account":"%s","nonce":0,"messages":[`+
 				`{"type":"transfer","to":"%s","asset":"native","amount":"1"}]}`, b.pub(signer), b.pub(0), b.pub(2)))
-		if err := b.Submit(t.Context(), b.parsed(tx), api.WaitAccepted)[0].Err; (err == nil) != want {
+		if err := b.track(t.Context(), b.parsed(tx), api.WaitAccepted)[0].Err; (err == nil) != want {
 			t.Errorf("signer %d: %v", signer, err)
 		}
 	}

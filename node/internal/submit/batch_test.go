@@ -19,7 +19,7 @@ import (
 	"github.com/baton-ha/baton/raftify/core"
 )
 
-// parsed returns the transactions as the server passes them to Submit.
+// parsed returns the transactions as the server passes them to SubmitParsed.
 func (b *trackerFixture) parsed(raw ...*block.Tx) []statemachine.ParseResult {
 	return b.exec.ParseRequest(raw)
 }
@@ -36,7 +36,7 @@ func (b *trackerFixture) startOne(raw *block.Tx) (*pendingTx, error) {
 }
 
 func (b *trackerFixture) submitOne(raw *block.Tx) (api.Receipt, error) {
-	got := b.Submit(b.t.Context(), b.parsed(raw), api.WaitFinal)[0]
+	got := b.track(b.t.Context(), b.parsed(raw), api.WaitFinal)[0]
 	return got.Receipt, got.Err
 }
 
@@ -181,7 +181,7 @@ func TestOverloadedBatchHasNoGap(t *testing.T) {
 	raw[1] = block.SignTx(b.keys[0], append(raw[1].Payload, ' '))
 	b.view.Store(&replication.View{Leader: "node2", Term: 1})
 	b.backlog = fairshare.NewBacklog(100, raw[0].Size()+raw[2].Size())
-	for i, got := range b.Submit(t.Context(), b.parsed(raw...), api.WaitAccepted) {
+	for i, got := range b.track(t.Context(), b.parsed(raw...), api.WaitAccepted) {
 		refusal, _ := errors.AsType[*api.Error](got.Err)
 		if overloaded := refusal != nil && refusal.Code == api.CodeOverloaded; overloaded != (i > 0) {
 			t.Errorf("transaction %d: %v", i, got.Err)
@@ -204,7 +204,7 @@ func TestAcceptedWaitsForLeader(t *testing.T) {
 			b := newTrackerFixture(t)
 			time.AfterFunc(time.Second, func() { test.afterOneSecond(b) })
 			began := time.Now()
-			got := b.Submit(t.Context(), b.parsed(b.raw(0, 0)), api.WaitAccepted)[0]
+			got := b.track(t.Context(), b.parsed(b.raw(0, 0)), api.WaitAccepted)[0]
 			refusal, _ := errors.AsType[*api.Error](got.Err)
 			noLeader := refusal != nil && refusal.Code == api.CodeNoLeader
 			if test.accepted && got.Err != nil || !test.accepted && !noLeader || time.Since(began) != test.took {
@@ -222,12 +222,12 @@ func TestAcceptedWithoutLeaderReportsAnEarlierAttempt(t *testing.T) {
 		b := newTrackerFixture(t)
 		list := b.parsed(b.raw(0, 0), b.raw(0, 1))
 		b.view.Store(&replication.View{Leader: "node2", Term: 1})
-		if err := b.Submit(t.Context(), list[:1], api.WaitAccepted)[0].Err; err != nil {
+		if err := b.track(t.Context(), list[:1], api.WaitAccepted)[0].Err; err != nil {
 			t.Fatal(err)
 		}
 		b.view.Store(&replication.View{Term: 1})
 		want := []api.Code{apierror.UnknownOutcome().Code, api.CodeNoLeader}
-		for i, got := range b.Submit(t.Context(), list, api.WaitAccepted) {
+		for i, got := range b.track(t.Context(), list, api.WaitAccepted) {
 			if refusal, _ := errors.AsType[*api.Error](got.Err); refusal == nil || refusal.Code != want[i] {
 				t.Errorf("nonce %d: error %v, want %s", i, got.Err, want[i])
 			}

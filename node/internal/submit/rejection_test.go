@@ -259,7 +259,7 @@ func TestTooHighNonceNeedsNoOldReceipts(t *testing.T) {
 // that transaction.
 func executeOldVersion(b *trackerFixture) *block.Tx {
 	old := block.SignTx(b.keys[1], bytes.ReplaceAll(b.raw(1, 0).Payload, []byte("transfer"), []byte("pay")))
-	if b.Submit(b.t.Context(), b.parsed(old), api.WaitAccepted)[0].Err == nil {
+	if b.track(b.t.Context(), b.parsed(old), api.WaitAccepted)[0].Err == nil {
 		b.t.Fatal("the transaction was accepted before its block")
 	}
 	b.finalize(b.raw(1, 0))

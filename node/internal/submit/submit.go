@@ -11,12 +11,12 @@ import (
 )
 
 // SubmitParsed is where a client's transactions enter a processor. It implements server.Submitter: it passes the
-// transactions to [Tracker.Submit], and adds the events to the receipts.
+// transactions to [Tracker.track], and adds the events to the receipts.
 func (t *Tracker) SubmitParsed(ctx context.Context, txs []statemachine.ParseResult, wait api.Wait) []api.Outcome {
 	if err := t.cfg.Recovery.CheckRecovering(); err != nil {
 		return slices.Repeat([]api.Outcome{{Err: err}}, len(txs))
 	}
-	out := t.Submit(ctx, txs, wait)
+	out := t.track(ctx, txs, wait)
 	if wait == api.WaitAccepted {
 		return out
 	}

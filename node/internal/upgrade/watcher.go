@@ -14,8 +14,10 @@ type Watcher struct {
 	at   time.Time // when last became final
 }
 
-// NewWatcher returns a Watcher for a chain whose latest final state is st.
-func NewWatcher(st *statemachine.State) *Watcher { return &Watcher{last: st, at: time.Now()} }
+// NewWatcher returns a Watcher for a chain whose latest final state was st when the node started.
+func NewWatcher(st *statemachine.State, started time.Time) *Watcher {
+	return &Watcher{last: st, at: started}
+}
 
 // Advance returns the upgrade events caused by the block that produced st. If that block is the first of a new version,
 // pause is the time since the previous block. Otherwise pause is 0.

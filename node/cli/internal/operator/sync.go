@@ -144,7 +144,8 @@ func (n *Node) markKey(cfg *config.Config, res *SyncResult) {
 // updatePeers writes the members in stored to the config file. mayMove decides whether the stored address of a member
 // replaces the address that the file lists for it.
 func (n *Node) updatePeers(
-	cfg *config.Config, stored membership.StoredPeers, mayMove func(config.Peer, membership.StoredPeer) bool, res *SyncResult,
+	cfg *config.Config, stored membership.StoredPeers, mayMove func(config.Peer, membership.StoredPeer) bool,
+	res *SyncResult,
 ) {
 	members, changed := comparePeers(cfg, stored)
 	if len(changed) == 0 {

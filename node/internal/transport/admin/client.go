@@ -87,7 +87,7 @@ type Client struct {
 	// Node identifies the node in error messages.
 	Node    string
 	DataDir string
-	// Timeout bounds each request, except for exports and imports.
+	// Timeout bounds each request, except for exports and imports. All other requests require it.
 	Timeout time.Duration
 	// Err is the reason why the node's data directory is unknown. If it is set, every method returns it.
 	Err error
