@@ -150,6 +150,8 @@ func (p *txPool) forget(tx block.Hash) {
 	delete(p.responses, tx)
 }
 
+// resetForTerm empties the pool. That includes the oracle responses, so a response is never used after the leadership
+// in which it was fetched (internals/execution.md L3).
 func (p *txPool) resetForTerm(term core.Term) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

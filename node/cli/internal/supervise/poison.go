@@ -126,6 +126,9 @@ func (c *poisonTable) maybeBlameGroup(w workItem, crashes int) (group workItem, 
 // attributeCrash is called after a worker has died. It determines which running work, if any, caused the crash, adds
 // that work and possibly its group to the list, and returns the new entries. certain means that the worker crashed by
 // itself rather than being killed. crashes counts how often each unit of work and each group has been suspected before.
+//
+// Each node learns about poison separately, so one order can crash every node once, or twice if the blame is uncertain
+// (internals/execution.md A7).
 func (c *poisonTable) attributeCrash(crashes map[workHash]int, certain bool) (found []workItem) {
 	running := map[workHash]workItem{}
 	lowest := uint8(math.MaxUint8)

@@ -34,6 +34,10 @@ func (h *Finder) Receipt(ctx context.Context, tx block.Hash) (api.Receipt, bool,
 //
 // A result of false makes the client sign its payment again, so it requires proof: either a different final transaction
 // with the same nonce, or a search of every block above unusedAt (internals/transactions.md T4).
+//
+// Without a receipt or a proof, the error is [ErrHistoryUnavailable] while a member may still hold the missing blocks.
+// That is the case if a member does not respond or cannot finish its search, or if an unsearched detached range can
+// still be linked because the members store every block above it.
 func (h *Finder) ReceiptOfUsedNonce(
 	ctx context.Context, tx block.Hash, nonce statemachine.AccountNonce, unusedAt block.Height,
 ) (api.Receipt, bool, error) {

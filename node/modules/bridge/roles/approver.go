@@ -24,6 +24,8 @@ type approver struct {
 	handled, version, resolutions uint64
 }
 
+// step signs the open withdrawals of b that existed in a state whose running hash the contract has confirmed (PROTOCOL
+// B6). That state need not be the latest, because a steady trickle of deposits could otherwise starve the approver.
 func (a *approver) step(ctx context.Context, b *ledger.Bridge, st *ledger.State) (waitCondition, error) {
 	if err := a.chain.CheckExecuted(st.Height()); err != nil {
 		return waitCondition{}, fmt.Errorf("cannot approve withdrawals: %w", err)
