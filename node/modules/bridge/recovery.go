@@ -84,6 +84,10 @@ func hasBridges(state *statemachine.State) (bool, error) {
 
 // findApprovers returns the members of set that own none of the plan's directories. unnamed lists the other
 // directories that do not record an owner, and that could be an approver's. Copies of one directory count once.
+//
+// An approver records its account in the file `approver` of its data directory once it has caught up, and every other
+// node writes `none`. A directory of an earlier release lacks the file, and counts as one approver if it belongs to a
+// replica that has executed every block.
 func findApprovers(set chain.SignerSet, plan recovery.Plan) (missing []chain.PublicKey, unnamed []string, _ error) {
 	missing = slices.Clone(set.PublicKeys)
 	named, candidates := map[[16]byte]bool{}, map[[16]byte]string{}

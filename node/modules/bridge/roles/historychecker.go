@@ -53,6 +53,9 @@ func (c *historyChecker) run(
 	return c.confirmed, nil
 }
 
+// divergenceError returns [errDiverged] if the contract's history at a final block contradicts the chain's (PROTOCOL
+// B10). A final block is expected to include an event if the listeners attested it in that block or an earlier one, or
+// if the block was produced more than [clockSkew] after the role first found the event missing.
 func (c *historyChecker) divergenceError(b *ledger.Bridge, st *ledger.State, final evm.History) error {
 	if final.Events > 0 {
 		after, err := st.ProgressAfter(b.Name, final.Events)
