@@ -15,6 +15,11 @@ import (
 //
 // The file is replaced atomically, and keeps its encryption, owner and mode. changed is false if it already contained
 // the mark. Concurrent calls are serialized.
+//
+// The service cannot write to its key files, so commands call MarkChainStarted: `bootstrap`, the membership commands
+// and `member sync`. They must first have seen a leader, or a stored configuration that a leader has installed. Version
+// 1 alone may still be lost in a crash, and that bootstrap must be repeatable. New members' files and exported keys
+// carry the mark too.
 func (c *Config) MarkChainStarted() (changed bool, err error) {
 	path, err := filepath.EvalSymlinks(c.Paths().ProcessorKey)
 	if err != nil {

@@ -42,6 +42,10 @@ func (c *Core) ExitNotice() ExitNotice {
 //
 // direct is true if the notice arrived in a message of its own. If it was attached to a vote request instead, this node
 // campaigns later, to let that candidate go first.
+//
+// A notice that arrives after a message from a later run is dropped, and the voter then waits for its timeout. No
+// notice arrives if the supervisor itself is killed. Its worker then shuts down gracefully, which can take seconds
+// (R23).
 func (c *Core) onExitNotice(now Instant, d ExitNotice, direct bool) error {
 	if d.ID == c.hs.ID {
 		if d.highWaterMark() != (HighWaterMark{ID: c.hs.ID, Inc: c.hs.Inc, Boot: c.hs.Boot, Session: c.opt.Session}) {

@@ -26,7 +26,8 @@ const (
 	Unfit
 	// Unable means that the node cannot do all of a leader's work, for example because its disk is nearly full. It
 	// campaigns last, but it does campaign: if all disks are full, the cluster still needs a leader to serve reads
-	// (R24).
+	// (R24). A processor that lacks the application code for the next block (internals/execution.md U3) or the
+	// processor key (internals/keys.md K4) is also Unable, so it ranks below every node that can build a block.
 	Unable
 	// Leaving means that the node is about to shut down. It does not campaign.
 	Leaving

@@ -202,6 +202,10 @@ func (c *Core) PendingVotes(now Instant) []NodeID {
 // voters. After two changes that is no longer guaranteed, so Reconfigure returns [ErrReconfiguring] until a majority
 // has confirmed, in this leader's term, that it has stored the previous change and all data that may be committed (see
 // [Core.Settled], R14).
+//
+// It also refuses any change during a leadership transfer. It returns [ErrUnsafe] for a change that would leave the
+// leader without a majority of voters that respond to its heartbeats, because the cluster could not even undo such a
+// change.
 func (c *Core) Reconfigure(now Instant, ch Change) error {
 	return c.prioritizeMemberChange(now, c.reconfigure(now, ch))
 }
@@ -245,6 +249,9 @@ func (c *Core) Settled(now Instant) error { return c.prioritizeMemberChange(now,
 // checkSettled returns nil if this leader's configuration is settled, which is the precondition for replacing it. A
 // configuration is settled once a majority of its voters has reported storing it, and a majority has acknowledged all
 // committed data, both in this leader's term (R14).
+//
+// It must be called when a change is about to be applied, not when the request arrives, because another change may be
+// applied in between.
 func (c *Core) checkSettled() error {
 	if !c.isActiveLeader() {
 		return ErrNotLeader

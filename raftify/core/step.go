@@ -260,6 +260,9 @@ func (c *Core) adoptInitialConfig(now Instant, cfg Configuration) {
 // adoptConfig replaces this node's configuration with cfg, which must have a greater version. It does not matter which
 // node sent cfg, because only leaders create new versions, and two different configurations never have the same version
 // (R15, I11).
+//
+// Adopting a configuration also ends a candidacy (R6), and the proof shows that this alone prevents a second leader.
+// Closing the vote, here and when a node accepts a leader (R2), is a second safeguard.
 func (c *Core) adoptConfig(now Instant, cfg Configuration) {
 	if c.isActiveLeader() && cfg.Version.CTerm == c.hs.Term {
 		c.alarm("I11: received configuration %+v from this leader's term, but this leader did not create it",

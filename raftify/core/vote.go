@@ -236,6 +236,9 @@ func (c *Core) requestVotes() {
 // the vote, and the winner fetches whatever it lacks. See [Core.maybeBecomeLeader].
 //
 // Learners respond too, because the candidate may have a newer configuration in which they are voters.
+//
+// The vote records only the candidate's id, so it may be granted again to a later incarnation of the same candidate.
+// The specification allows this too.
 func (c *Core) stepVote(now Instant, m Message) error {
 	if m.Cfg == nil {
 		return dropErrorf("vote request without a configuration")

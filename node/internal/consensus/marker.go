@@ -149,6 +149,9 @@ func (m *Marker) read() (*core.HighWaterMark, error) {
 // The mark of a data directory with a new identity (incarnation) replaces the old mark even if its term is lower. This
 // happens when an operator abandons a cluster that was formed by a disaster recovery, and the node rejoins the original
 // cluster.
+//
+// If the node crashes in the second between joining and this write, the old mark still rejects the directory, and the
+// node must join again (PROTOCOL R3.5).
 func (m *Marker) Write(s core.HighWaterMark) error {
 	if m.path == "" || s == m.written || s.Cfg.Ver == 0 {
 		return nil

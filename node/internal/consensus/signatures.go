@@ -56,7 +56,8 @@ type Members interface {
 // members (R12).
 //
 // Signatures do not need to be replicated to a majority. If a leader crashes after a commit, its successor has the
-// same block and signs it. Ed25519 is deterministic, so the two signatures would even be identical.
+// same block and signs it. Ed25519 is deterministic, so the two signatures would even be identical. Nor are
+// signatures fsynced separately, because a lost signature can be fetched or created again.
 //
 // The zero signature means "no signature". Signatures is safe for concurrent use.
 type Signatures struct {

@@ -57,7 +57,8 @@ type FinalChain interface {
 }
 
 // ErrRolledBack is returned when the local chain does not contain the latest block for which this node has stored a
-// signature.
+// signature. Its directory has then been rolled back, so the node neither starts nor signs (PROTOCOL R12). This is a
+// second safeguard, and safety does not depend on it.
 var ErrRolledBack = errors.New(
 	"the chain is missing its latest signed block: the data directory may have been rolled back")
 

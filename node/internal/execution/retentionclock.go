@@ -23,7 +23,8 @@ const (
 
 // retentionClock keeps a clock error from expiring blocks (PROTOCOL R28). It starts at the machine's wall clock and
 // follows it, but never goes back, and advances at most maxClockSpeed times as fast as the monotonic clock. It stands
-// still while the node is stopped, because a node cannot tell a long outage from a wrong clock.
+// still while the node is stopped, because a node cannot tell a long outage from a wrong clock. Its time is
+// written before the blocks that it expires are deleted.
 //
 // A retentionClock is safe for concurrent use.
 type retentionClock struct {

@@ -205,6 +205,9 @@ func WorstCaseHistory() api.StoredHistory { return api.StoredHistory{Base: 1} }
 // UniqueHistory describes the blocks that would be lost with the data directory of the member or replica id, which
 // contains local and ends at the given height. It returns "" if the other responding members store everything that
 // either they or that node should retain.
+//
+// The node's own detached ranges count, but another member's detached range does not replace blocks that the node
+// serves (PROTOCOL R28).
 func UniqueHistory(c *api.Cluster, id string, local api.StoredHistory, height block.Height) string {
 	if local.Base == 0 {
 		return ""

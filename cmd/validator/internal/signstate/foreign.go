@@ -78,6 +78,9 @@ func (m *DecisionCache) Has(vote Entry) bool {
 // IsForeignVote reports whether a vote was provably signed outside the cluster after the chain was imported (M13). The
 // caller must have verified the vote's signature against the chain's key, and must have read c from a majority after
 // receiving the vote.
+//
+// It is certain that the cluster did not decide a vote if the vote is above the latest entry, if its hash or time
+// differs from a remembered decision, or if it lies between two consecutive remembered decisions.
 func (m *DecisionCache) IsForeignVote(c Chain, vote Entry) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -230,6 +230,9 @@ func (c *Chain) appendExecuted() {
 // The refusal is not stored. It is not a promise, because the leader's response to it is safe whatever this node does
 // next (see [Chain.truncateAndStepDown]). A node that restarts, perhaps with a corrected binary, executes the block
 // again, and then either acknowledges it or refuses it again.
+//
+// An Ack may therefore follow a Nack for the same block, and the leader then discards the Nack. An election winner
+// never drops blocks because of Nacks, since it cannot know whether they were committed.
 func (c *Chain) nack(ref Ref) {
 	c.refused = ref
 	c.emitEvent(Event{Kind: EventNacked, Ref: ref, Peer: c.status.Leader})
